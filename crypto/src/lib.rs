@@ -9,7 +9,7 @@
 //! | every packet of a link | keyed BLAKE3, 16 bytes ([`MacKey`], [`link_keys`]) | anybody but the two ends |
 //! | the messages of an encrypted link | AES-256-GCM ([`Cipher`]) | readers of the network |
 //! | bundles, one tag per node | the same, static key ([`authenticator_key`]) | a leader that invents a client's requests |
-//! | proposals in mode L with f = 1, one tag per acceptor | the same ([`seal_key`]) | an acceptor that invents a leader's proposal |
+//! | proposals in mode `lean` with f = 1, one tag per acceptor | the same ([`seal_key`]) | an acceptor that invents a leader's proposal |
 //! | regency votes, reports, checkpoints, snapshots; requests in mode `lean`, retried ones in `fab` | Ed25519 ([`Signed`], [`Verified`], [`verify_batch`]) | a statement that its author later denies |
 //! | who a node or client is | an [`Identity`] in a file of mode 0600 | mixed-up or leaked keys |
 //!

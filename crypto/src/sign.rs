@@ -4,8 +4,8 @@
 //! cluster, epoch and kind ([`Scope`]; protocol.md section 3). Cost: 10 µs to sign, 50 µs to
 //! verify, and about 30 µs each in batches or with a frequent key (`multiples.rs`).
 //!
-//! Two libraries share the work. AWS-LC signs in half the time, and in mode L each call waits for a
-//! signature. Only dalek can check batches, and the equation below.
+//! Two libraries share the work. AWS-LC signs in half the time, and in mode `lean` each call waits
+//! for a signature. Only dalek can check batches, and the equation below.
 //!
 //! # Which signatures are valid
 //!

@@ -226,7 +226,8 @@ fn steady_state<S: StateMachine + 'static>(
         at: 0,
         began: None,
         counted: Vec::with_capacity(COUNTED_MAX),
-        // Mode C once refused the 13th checkpoint of an interval, as if it had a signature to verify.
+        // Mode `crash` once refused the 13th checkpoint of an interval, as if it had a signature to
+        // verify.
         counted_min: if mode == FaultModel::Crash { 10 } else { 0 },
         ended: None,
         checkpoints: Vec::with_capacity(COUNTED_MAX),

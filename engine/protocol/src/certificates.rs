@@ -32,7 +32,7 @@ pub trait Statement: Copy + Debug + PartialEq {
     /// Whether one certificate may hold both statements.
     fn agrees_with(&self, other: &Self) -> bool;
     fn counter(counts: &mut SignatureCounts) -> &mut u64;
-    /// Whether parties without a link must believe it. Then learners sign it in mode C, too.
+    /// Whether parties without a link must believe it. Then learners sign it in mode `crash`, too.
     fn is_public(_content: &Self::Content) -> bool {
         false
     }
@@ -104,7 +104,7 @@ impl Statement for SignedSnapshot {
 #[derive(Debug)]
 pub struct CertificateVerifier<S> {
     scope: Scope,
-    /// False in mode C, where nobody lies.
+    /// False in mode `crash`, where nobody lies.
     signed: bool,
     quorum: usize,
     /// Learners make statements only at multiples of this number.

@@ -24,7 +24,7 @@ const REVOKED_MAX: usize = 1024;
 pub struct ClientEntry {
     /// Its public keys. The client's id follows from them.
     pub public: PublicIdentity,
-    /// The operator trusts it not to lie. In mode L its tags are enough.
+    /// The operator trusts it not to lie. In mode `lean` its tags are enough.
     pub trusted: bool,
     /// It may ask questions, and no operation of it is executed.
     pub read_only: bool,

@@ -13,12 +13,12 @@ use crate::types::{Regency, Value};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FaultModel {
-    /// Mode F, Fast Byzantine Paxos: f of 5f+1 acceptors, of 3f+1 proposers and of the learners may do
-    /// anything.
+    /// Mode `fab`, Fast Byzantine Paxos: f of 5f+1 acceptors, of 3f+1 proposers and of the learners
+    /// may do anything.
     Fab,
-    /// Mode L: the same with 5f−1 acceptors. All proposers are acceptors (lean.md).
+    /// Mode `lean`: the same with 5f−1 acceptors. All proposers are acceptors (lean.md).
     Lean,
-    /// Mode C, Lampson's Paxos: f of 2f+1 nodes may crash. No node lies.
+    /// Mode `crash`, Lampson's Paxos: f of 2f+1 nodes may crash. No node lies.
     Crash,
 }
 
@@ -85,10 +85,11 @@ pub struct Quorums {
     pub learn: usize,
     /// Reports of distinct acceptors that make a voucher.
     pub report: usize,
-    /// Reports of one value that bind a new leader to it (`select` in mode F; in mode L among several
-    /// values, see [`contenders`]).
+    /// Reports of one value that bind a new leader to it (`select` in mode `fab`; in mode `lean`
+    /// among several values, see [`contenders`]).
     pub must: usize,
-    /// Mode L: acceptors that sign what a new leader is bound to, before anybody votes in its regency.
+    /// Mode `lean`: acceptors that sign what a new leader is bound to, before anybody votes in its
+    /// regency.
     pub endorse: Option<usize>,
     /// Equal replies of distinct learners that convince a client.
     pub reply: usize,
@@ -110,7 +111,7 @@ pub struct Quorums {
     /// Acceptors whose check of a client's bundle replaces one's own. If this many cannot verify
     /// the bundle, its client must sign it (protocol.md section 5.1).
     pub vouch: usize,
-    /// Votes of distinct proposers that prove a regency. None in mode C.
+    /// Votes of distinct proposers that prove a regency. None in mode `crash`.
     pub leadership: Option<usize>,
 }
 
@@ -226,9 +227,9 @@ impl Quorums {
     }
 
     /// Whether f+1 correct learners hold what n_l − f learners acknowledged or certified. Then any other
-    /// learner gets f+1 equal answers to a pull. With 2f+1 learners in modes F and L only one correct
-    /// learner may hold it. Then the others rely on a certified checkpoint, or on votes of all correct
-    /// acceptors.
+    /// learner gets f+1 equal answers to a pull. With 2f+1 learners in modes `fab` and `lean` only
+    /// one correct learner may hold it. Then the others rely on a certified checkpoint, or on votes
+    /// of all correct acceptors.
     pub fn pulls_suffice(&self) -> bool {
         self.ack >= self.model.liars(self.f) + self.pull
     }
@@ -246,9 +247,10 @@ impl Quorums {
         // Every voucher has correct witnesses of a chosen value.
         let witnesses = self.learn + self.report - n - liars;
         assert!(witnesses >= 1);
-        // In mode L, two reported values exclude the report of their leader. If it lied, one more of the
-        // reports is from a correct acceptor. If it did not, a chosen value may have `must` − 1 reports.
-        // Liars name another value as often only with f = 1, and then a referee decides.
+        // In mode `lean`, two reported values exclude the report of their leader. If it lied, one
+        // more of the reports is from a correct acceptor. If it did not, a chosen value may have
+        // `must` − 1 reports. Liars name another value as often only with f = 1, and then a referee
+        // decides.
         let lean = self.model == FaultModel::Lean;
         assert!(
             !lean || (witnesses + 1 >= self.must && (self.has_seals() || liars + 1 < self.must))
@@ -303,11 +305,11 @@ pub enum Choice {
 /// The value that may be proposed for one decree, given one report for it from each acceptor of a
 /// voucher. `None` is an acceptor that did not vote.
 ///
-/// In mode F, `must` equal values bind the leader, *whatever their regencies*. In mode L, all reports
-/// are of one regency, and the only one of the [`contenders`] binds. If there are two, the [`referee`]
-/// found the values in `genuine` to be from the leader of that regency, and the only one of these binds.
-/// In mode C, the value of the highest regency binds. The result does not depend on the order of the
-/// reports.
+/// In mode `fab`, `must` equal values bind the leader, *whatever their regencies*. In mode `lean`,
+/// all reports are of one regency, and the only one of the [`contenders`] binds. If there are two,
+/// the [`referee`] found the values in `genuine` to be from the leader of that regency, and the
+/// only one of these binds. In mode `crash`, the value of the highest regency binds. The result
+/// does not depend on the order of the reports.
 ///
 /// # Panics
 /// If the number of reports is not the report quorum. The caller checks the voucher first.
@@ -340,7 +342,7 @@ pub fn select(quorums: &Quorums, reports: &[Option<Reported>], genuine: &[Value]
     bound.map_or(Choice::Free, Choice::Must)
 }
 
-/// Mode L: the reported values of one regency that may have been chosen.
+/// Mode `lean`: the reported values of one regency that may have been chosen.
 ///
 /// A single one may. If there are several, their leader lied or a reporter does. If the leader lied, what
 /// was chosen has `must` reports. If it did not, what was chosen may have one report less.
@@ -358,15 +360,16 @@ pub fn contenders(quorums: &Quorums, reports: &[Option<Reported>]) -> Vec<Value>
     values
 }
 
-/// Mode L with f = 1: the place of the acceptor that tells which of two contenders is genuine. Their
-/// leader lied, or one of the two acceptors that name them does. So the third one is correct.
+/// Mode `lean` with f = 1: the place of the acceptor that tells which of two contenders is genuine.
+/// Their leader lied, or one of the two acceptors that name them does. So the third one is correct.
 pub fn referee(quorums: &Quorums, reports: &[Option<Reported>]) -> Option<usize> {
     let disputed = quorums.has_seals() && contenders(quorums, reports).len() == 2;
     let third = reports.iter().position(Option::is_none);
     third.filter(|_| disputed)
 }
 
-/// Whether two values are reported for one decree. In mode L their leader lied, or a reporter does.
+/// Whether two values are reported for one decree. In mode `lean` their leader lied, or a reporter
+/// does.
 pub fn names_two_values(reports: &[Option<Reported>]) -> bool {
     let mut values = reports.iter().flatten().map(|report| report.value);
     let first = values.next();
@@ -404,7 +407,8 @@ mod tests {
     #[test]
     fn the_proof_refuses_wrong_quorum_sizes() {
         type Threshold = fn(&mut Quorums) -> &mut usize;
-        // A quorum size, and whether the proof holds with one more, in modes F, L and C.
+        // A quorum size, and whether the proof holds with one more, in modes `fab`, `lean` and
+        // `crash`.
         let thresholds: [(&str, Threshold, [bool; 3]); 12] = [
             ("learn", |q| &mut q.learn, [false, false, false]),
             ("report", |q| &mut q.report, [false, false, false]),

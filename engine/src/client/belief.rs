@@ -3,10 +3,10 @@
 //!
 //! Every reply carries its sender's regency. A node tells its regency and its newest decree to each
 //! new link, and after each retry. The client keeps the largest number of each replica
-//! and believes the (f+1)-th largest of them; in mode C, where no node lies, the largest. At least
-//! one correct replica has reached it, so f liars cannot push the belief ahead. They cannot hold it
-//! back for ever either, because the correct replicas outnumber them. Learners and proposers count
-//! apart: f of each may lie. Only the status of a node can lower its regency again.
+//! and believes the (f+1)-th largest of them; in mode `crash`, where no node lies, the largest. At
+//! least one correct replica has reached it, so f liars cannot push the belief ahead. They cannot
+//! hold it back for ever either, because the correct replicas outnumber them. Learners and
+//! proposers count apart: f of each may lie. Only the status of a node can lower its regency again.
 
 use crate::types::{NodeId, NodeSet};
 

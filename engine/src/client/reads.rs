@@ -1,8 +1,8 @@
 //! Reads that are not ordered: which answers the client believes (protocol.md section 12).
 //! [`crate::protocol::reads`] has the half of the nodes.
 //!
-//! The client takes a reply that f+1 learners gave equally (mode C: one), each from a state with a
-//! decree in `[floor, R]`. The highest of these decrees is its next floor.
+//! The client takes a reply that f+1 learners gave equally (mode `crash`: one), each from a state
+//! with a decree in `[floor, R]`. The highest of these decrees is its next floor.
 //!
 //! | rule | why |
 //! |---|---|

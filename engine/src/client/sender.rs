@@ -38,7 +38,7 @@ pub(super) struct Sender {
     keys: AuthenticatorKeys,
     /// Always sign.
     signed: bool,
-    /// Mode L: add tags to signatures.
+    /// Mode `lean`: add tags to signatures.
     trusted: bool,
     /// Sign until the leader changes: the present leader asked for it.
     signed_for_now: bool,

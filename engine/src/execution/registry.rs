@@ -75,8 +75,9 @@ impl Registry {
         &self.clients
     }
 
-    /// Whether an ordered Open of this client counts. In mode L one liar can bind a new leader to requests of
-    /// a client that it made up. In the other modes a node found the client in its list, which may be old.
+    /// Whether an ordered Open of this client counts. In mode `lean` one liar can bind a new leader
+    /// to requests of a client that it made up. In the other modes a node found the client in its
+    /// list, which may be old.
     pub fn may_open(&self, client: ClientId) -> bool {
         let has_changed = self.clients.changes() > 0;
         if self.configuration.model() == FaultModel::Lean

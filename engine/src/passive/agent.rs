@@ -1,4 +1,4 @@
-//! The state of one agent for one decree. Its rules are those of mode C.
+//! The state of one agent for one decree. Its rules are those of mode `crash`.
 //!
 //! ```text
 //! stored   checksum u64 | next | last and v_last, if any          in postcard's format after the checksum

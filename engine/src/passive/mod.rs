@@ -14,7 +14,7 @@
 //!
 //! *Source.* Lampson, *Consensus*: "Compare-and-swap agents" and "Leases". We deviate twice. A query
 //! needs `next < n`, so only one leader wins a round, and rounds need no names of leaders. A command
-//! needs only `next ≤ n`, as in mode C, so an agent that missed the query can still vote.
+//! needs only `next ≤ n`, as in mode `crash`, so an agent that missed the query can still vote.
 
 #![deny(missing_docs)]
 #![expect(

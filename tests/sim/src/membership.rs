@@ -22,7 +22,7 @@ pub struct Membership {
 pub struct Candidates {
     /// Nodes that no change has named yet.
     pub spares: NodeSet,
-    /// Mode C bears neither Byzantine nodes nor corrupt states.
+    /// Mode `crash` bears neither Byzantine nodes nor corrupt states.
     pub liars: NodeSet,
     /// The nodes that count among the f, now or later.
     pub faulty: NodeSet,

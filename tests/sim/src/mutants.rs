@@ -14,10 +14,10 @@
 //! | `promise-forgotten` | a restarted node is in regency 0 | as for `s1-literal`, and restarts |
 //! | `votes-forgotten` | a restarted node forgets its votes | restarts, and a leader that is cut off |
 //! | `syncs-ignored` | a sync reports success and does nothing | power failures |
-//! | `tentative-of-f+1` | a client believes tentative replies of f+1 nodes | in mode L, a second leader that equivocates |
+//! | `tentative-of-f+1` | a client believes tentative replies of f+1 nodes | in mode `lean`, a second leader that equivocates |
 //! | `lowest-floor` | the next read needs only the lowest decree of the equal answers to this one | a learner that says that its answers are from old states |
 //! | `highest-floor` | it needs the highest, also one that nobody else has reached | a learner that tells wrong decrees |
-//! | `frontier-without-disk` | a node that lost its disk tells clients a frontier | in mode C, a node that gets no messages |
+//! | `frontier-without-disk` | a node that lost its disk tells clients a frontier | in mode `crash`, a node that gets no messages |
 //!
 //! At most f nodes are Byzantine, with strategies of [`crate::byzantine`]. With the correct rules
 //! each of these clusters is clean, so a violation is the fault of the rule.
@@ -204,8 +204,8 @@ impl Mutant {
         }
     }
 
-    /// What a seed draws: mode F if the mutant names no other, f = 1, shared roles. No other node fails, because one is
-    /// Byzantine.
+    /// What a seed draws: mode `fab` if the mutant names no other, f = 1, shared roles. No other
+    /// node fails, because one is Byzantine.
     pub fn scenario(&self, seed: u64) -> Scenario {
         let options = SimOptions {
             topology: Some(Topology::Shared),

@@ -160,7 +160,7 @@ pub const LARGEST_CLOCK: RuleSet = RuleSet {
     ..RIGHT
 };
 
-/// Mode L: a node keeps whatever its wall clock has shown.
+/// Mode `lean`: a node keeps whatever its wall clock has shown.
 pub const KEEPS_OWN_CLOCK: RuleSet = RuleSet {
     kept_clock: |own, _| own,
     ..RIGHT
@@ -207,7 +207,7 @@ pub const STUBBORN: RuleSet = RuleSet {
     ..RIGHT
 };
 
-/// Mode C: `select` takes the value of the lowest psn.
+/// Mode `crash`: `select` takes the value of the lowest psn.
 pub const LOWEST_PSN: RuleSet = RuleSet {
     select: |_, reports, _| {
         let oldest = reports.iter().flatten().min_by_key(|report| report.psn);
@@ -216,19 +216,19 @@ pub const LOWEST_PSN: RuleSet = RuleSet {
     ..RIGHT
 };
 
-/// Mode L: the report of a leader counts, although others name two values that it proposed.
+/// Mode `lean`: the report of a leader counts, although others name two values that it proposed.
 pub const DISPUTED_LEADER_REPORTS: RuleSet = RuleSet {
     disputes: |_| false,
     ..RIGHT
 };
 
-/// Mode L: nobody asks the referee, and what two acceptors dispute is free.
+/// Mode `lean`: nobody asks the referee, and what two acceptors dispute is free.
 pub const NO_REFEREE: RuleSet = RuleSet {
     select: |quorums, reports, _| select(quorums, reports, &[]),
     ..RIGHT
 };
 
-/// Mode L: several reported values leave the decree free.
+/// Mode `lean`: several reported values leave the decree free.
 pub const SEVERAL_ARE_FREE: RuleSet = RuleSet {
     select: |quorums, reports, genuine| {
         if names_two_values(reports) {
@@ -239,7 +239,7 @@ pub const SEVERAL_ARE_FREE: RuleSet = RuleSet {
     ..RIGHT
 };
 
-/// Mode L: votes of all regencies count, as in mode F.
+/// Mode `lean`: votes of all regencies count, as in mode `fab`.
 pub const VOTES_OF_ALL_PLANS: RuleSet = RuleSet {
     is_newest: |_, _| true,
     disputes: |reports| {
@@ -249,7 +249,7 @@ pub const VOTES_OF_ALL_PLANS: RuleSet = RuleSet {
     ..RIGHT
 };
 
-/// Mode L: the reports with the oldest plan count.
+/// Mode `lean`: the reports with the oldest plan count.
 pub const OLDEST_PLAN: RuleSet = RuleSet {
     is_newest: |plan, plans| plans.iter().all(|other| *other >= plan),
     ..RIGHT

@@ -44,7 +44,7 @@ pub struct SimOptions {
     pub f: Option<usize>,
     /// By default the seed draws it.
     pub topology: Option<Topology>,
-    /// In modes F and L: 2f+1 learners in place of 3f+1.
+    /// In modes `fab` and `lean`: 2f+1 learners in place of 3f+1.
     pub few_learners: bool,
     /// Whether the leader of regency 0 may stop as well.
     pub leader_stops: bool,
@@ -54,7 +54,7 @@ pub struct SimOptions {
     pub strategy: Option<&'static str>,
     /// Logs in memory are tiny, so that learners that lag need the journals of others.
     pub archives: bool,
-    /// Mode L: nodes execute decrees before they are decided.
+    /// Mode `lean`: nodes execute decrees before they are decided.
     pub tentative: bool,
     /// Clients come late and over few links, go, and come back. The session tables hold hardly more
     /// than they use.
@@ -67,8 +67,8 @@ pub struct SimOptions {
 pub enum Faults {
     #[default]
     None,
-    /// Up to f nodes of each role play strategies of [`crate::byzantine`]. In mode C the first
-    /// leader may stop.
+    /// Up to f nodes of each role play strategies of [`crate::byzantine`]. In mode `crash` the
+    /// first leader may stop.
     All,
 }
 
@@ -81,8 +81,8 @@ impl SimOptions {
         }
     }
 
-    /// The fault model and f of a seed. Most seeds are small ones in mode F: two faults take four
-    /// times as long to run, and mode C has no Byzantine nodes.
+    /// The fault model and f of a seed. Most seeds are small ones in mode `fab`: two faults take
+    /// four times as long to run, and mode `crash` has no Byzantine nodes.
     fn size(&self, random: &mut Random) -> (FaultModel, usize) {
         let byzantine = self.faults == Faults::All;
         let model = if byzantine && self.strategy.is_none() && random.chance(200) {
@@ -250,7 +250,7 @@ impl Scenario {
         let constraints = Constraints {
             model,
             f,
-            // In mode L proposers are acceptors.
+            // In mode `lean` proposers are acceptors.
             topology: (model == FaultModel::Lean)
                 .then_some(Topology::Shared)
                 .or(options.topology),
@@ -524,7 +524,8 @@ fn is_restart(fault: &Fault) -> bool {
     matches!(fault.what, FaultKind::Crash { fate, rejoin_after: Some(_), .. } if fate != DiskFate::AllLost)
 }
 
-/// Corrupts the state of a quarter of the learners that would stop. Mode C does not tolerate that.
+/// Corrupts the state of a quarter of the learners that would stop. Mode `crash` does not tolerate
+/// that.
 fn corrupt_some(random: &mut Random, roles: &[Roles], faults: &mut [Fault]) {
     for fault in faults {
         if let FaultKind::Crash { node, .. } = fault.what

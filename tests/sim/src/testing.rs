@@ -64,7 +64,7 @@ pub fn limits(window: u64, checkpoint_every: u64, snapshot_every: u64) -> Limits
     }
 }
 
-/// Mode F with f = 1: n0 to n3 propose and learn, all six accept.
+/// Mode `fab` with f = 1: n0 to n3 propose and learn, all six accept.
 pub fn six_nodes(limits: Limits) -> Configuration {
     configuration(FaultModel::Fab, 1, Topology::Shared, limits).expect("the sizes of the model")
 }

@@ -24,7 +24,7 @@ pub const CLIENTS_MAX: usize = 64;
 #[serde(rename_all = "lowercase")]
 pub enum Topology {
     /// As in production: every node is an acceptor, and the first ones are proposers and learners
-    /// as well. In mode C each node has all roles.
+    /// as well. In mode `crash` each node has all roles.
     Shared,
     /// One role per node: proposers first, then acceptors, then learners.
     Separate,

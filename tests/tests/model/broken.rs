@@ -2,7 +2,7 @@
 //!
 //! The search is breadth first, so each trace is a shortest one. Those of S1 and S3 have the 12 and
 //! 8 steps of protocol.md section 6. Two regencies are enough for all but S7 and the lowest psn of
-//! mode C, which need three.
+//! mode `crash`, which need three.
 
 use twostep_engine::quorum::Quorums;
 use twostep_sim::rules::{

@@ -1,4 +1,5 @@
-//! The clocks of mode L with n = 4 and f = 1: which time a node keeps (protocol.md section 11).
+//! The clocks of mode `lean` with n = 4 and f = 1: which time a node keeps (protocol.md section
+//! 11).
 //!
 //! Three times are enough: the right one, one far ahead, and the one to which all clocks are set back. One
 //! wall clock at a time is wrong, and may show any of them. It may be repaired, and then another one may

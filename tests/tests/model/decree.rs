@@ -32,19 +32,20 @@ pub struct OneDecree {
     pub rules: RuleSet,
     pub learners: Learners,
     reduction: Reduction,
-    /// Whether the leaders lie. In mode F they do, unless a test clears this.
+    /// Whether the leaders lie. In mode `fab` they do, unless a test clears this.
     pub leaders_lie: bool,
-    /// The liars are f in mode F, none in mode C.
+    /// The liars are f in mode `fab`, none in mode `crash`.
     pub signers: Signers,
     /// Vouchers for regency 1, 2, … and for the one after the last.
     tables: Vec<Table>,
 }
 
-/// A state: what each correct acceptor knows and sent, and in mode C what each leader proposed.
+/// A state: what each correct acceptor knows and sent, and in mode `crash` what each leader
+/// proposed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     pub acceptors: Vec<Acceptor>,
-    /// Mode C: the one proposal of each regency's leader. In mode F every leader proposes
+    /// Mode `crash`: the one proposal of each regency's leader. In mode `fab` every leader proposes
     /// everything to everybody.
     pub proposed: [Option<ModelValue>; REGENCIES_MAX],
     /// What it proposed before a crash, one bit for each value (`forgetful.rs`).
@@ -65,7 +66,7 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Act(usize, Step),
-    /// Mode C: the leader of a regency proposes, once, what some voucher allows.
+    /// Mode `crash`: the leader of a regency proposes, once, what some voucher allows.
     Lead(u8, ModelValue, Plan),
 }
 
@@ -264,7 +265,8 @@ impl OneDecree {
             })
         };
         // A bound value was voted by enough correct acceptors to fetch its body from: `must` of
-        // which all but the liars are correct (2f+1 and f+1 in mode F, 1 and 1 in mode C).
+        // which all but the liars are correct (2f+1 and f+1 in mode `fab`, 1 and 1 in mode
+        // `crash`).
         let held = |value: ModelValue| {
             let holds = |vote: Option<Vote>| vote.is_some_and(|vote| vote.value == value);
             let holders = state.acceptors.iter().filter(|a| holds(a.vote)).count();

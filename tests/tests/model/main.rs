@@ -10,27 +10,28 @@
 //! cargo test -p twostep-tests --test model -- --nocapture      the small form: two regencies, seconds
 //! ```
 //! `TWOSTEP_MODEL=full` or `small` overrides the build. The full form adds the third regency of
-//! mode F, the fourth of modes C and L, f = 2 in mode L, and S7, which needs three.
+//! mode `fab`, the fourth of modes `crash` and `lean`, f = 2 in mode `lean`, and S7, which needs
+//! three.
 //!
-//! Mode L has a model of its own in `model/lean/`, described in `model/lean/decree.rs`. Another one,
-//! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
-//! `model/clocks.rs` has the clocks of mode L. `model/tentative.rs` searches chains of tentative answers.
-//! `model/late_copies.rs` has appends that outlive their keys, and `model/producers.rs` named producers.
-//! `model/salvage.rs` settles a decree from the votes of a few survivors.
-//! The rest of this page is about one decree in modes F and C.
+//! Mode `lean` has a model of its own in `model/lean/`, described in `model/lean/decree.rs`.
+//! Another one, `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes
+//! it. `model/clocks.rs` has the clocks of mode `lean`. `model/tentative.rs` searches chains of
+//! tentative answers. `model/late_copies.rs` has appends that outlive their keys, and
+//! `model/producers.rs` named producers. `model/salvage.rs` settles a decree from the votes of a
+//! few survivors. The rest of this page is about one decree in modes `fab` and `crash`.
 //!
 //! # What a state is
 //! | who | in the state |
 //! |---|---|
 //! | correct acceptor | its promise, its newest vote, and for each regency its report and the votes that it sent |
 //! | f Byzantine acceptors | nothing: they have always sent everything that they could ever send |
-//! | leaders in mode F | nothing: **every** leader lies to everybody, and shows each acceptor any voucher that it can prove |
-//! | leaders in mode C | the one value that the leader of each regency proposed |
+//! | leaders in mode `fab` | nothing: **every** leader lies to everybody, and shows each acceptor any voucher that it can prove |
+//! | leaders in mode `crash` | the one value that the leader of each regency proposed |
 //! | learners | nothing: a value is chosen when enough correct acceptors voted that the liars can make a learner decide |
 //! | network | nothing: each message may arrive at any later time, or never |
 //!
 //! Steps: an acceptor enters a regency and reports (`Gather`). It gets a voucher and a proposal,
-//! and votes if `vote_rule` allows it (`NewRegency`, `Propose`). In mode C a leader proposes.
+//! and votes if `vote_rule` allows it (`NewRegency`, `Propose`). In mode `crash` a leader proposes.
 //!
 //! A voucher is any `n − f` reports for the regency by distinct signers. Liars sign any report with
 //! a lower psn. `select` runs over every order of every such bag of reports (`model/voucher.rs`).
@@ -61,10 +62,10 @@
 //! - *Two values*: a violation is about two. Two regencies are also checked with three.
 //!
 //! # Cost
-//! Mode F, n = 6, three regencies: 703,700 states, 3.4 million transitions, about 10 s on one core.
-//! protocol.md counts 352,289, because it takes a state and the same one with A and B exchanged for
-//! one; the test checks that number, too. stateright compares 64-bit fingerprints. `model/walk.rs`
-//! counts whole states and must agree.
+//! Mode `fab`, n = 6, three regencies: 703,700 states, 3.4 million transitions, about 10 s on one
+//! core. protocol.md counts 352,289, because it takes a state and the same one with A and B
+//! exchanged for one; the test checks that number, too. stateright compares 64-bit fingerprints.
+//! `model/walk.rs` counts whole states and must agree.
 //!
 //! [`select`]: twostep_engine::quorum::select
 //! [`vote_rule`]: twostep_engine::protocol::ordering::rules::vote_rule

@@ -2,7 +2,8 @@
 //!
 //! A conditional write succeeds only on the state that its leader read, and no state comes twice. So
 //! a read with its write is one step, which may happen at any later time. Its answer may be lost.
-//! Two leaders may choose the same round. The steps call [`AgentState`], and so the rules of mode C.
+//! Two leaders may choose the same round. The steps call [`AgentState`], and so the rules of mode
+//! `crash`.
 
 use std::collections::BTreeSet;
 

@@ -2,9 +2,9 @@
 //!
 //! | model | states |
 //! |---|---|
-//! | mode F, n = 6, two regencies | 2,464 |
-//! | mode F, n = 6, three regencies | 703,700; 352,289 when A and B are exchanged freely |
-//! | mode C, n = 3, three and four regencies | 4,146 and 114,720 |
+//! | mode `fab`, n = 6, two regencies | 2,464 |
+//! | mode `fab`, n = 6, three regencies | 703,700; 352,289 when A and B are exchanged freely |
+//! | mode `crash`, n = 3, three and four regencies | 4,146 and 114,720 |
 //!
 //! The numbers are pinned: a change of the rules or of the model that loses or adds a state is a
 //! decision.

@@ -1,4 +1,4 @@
-//! The steps of modes F and C in words.
+//! The steps of modes `fab` and `crash` in words.
 
 use twostep_engine::quorum::FaultModel;
 
@@ -85,8 +85,8 @@ fn act(model: &OneDecree, acceptors: &[Acceptor], who: usize, step: Step) -> (St
             if regency < acceptor.promised {
                 what += &format!(", although it promised regency {}", acceptor.promised);
             }
-            // In mode C an acceptor sees no voucher: it believes the leader, whose own step shows
-            // it.
+            // In mode `crash` an acceptor sees no voucher: it believes the leader, whose own step
+            // shows it.
             let why = plan
                 .filter(|_| model.quorums.model == FaultModel::Fab)
                 .map_or_else(String::new, |plan| shown(model, acceptors, regency, plan));

@@ -425,7 +425,7 @@ enum Proof {
     None,
     Tags(usize),
     Signature,
-    /// Mode L: the identity, a signature and this many tags.
+    /// Mode `lean`: the identity, a signature and this many tags.
     Identified(usize),
 }
 

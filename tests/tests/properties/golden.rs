@@ -52,7 +52,7 @@ fn pinned_messages_read_back() {
 fn every_message_is_pinned_and_no_other_tag_is_known() {
     let (replies, names) = (reply_bytes(), names());
     let messages = messages(&replies, &names);
-    // A kind may have a second tag: that of its form in mode L.
+    // A kind may have a second tag: that of its form in mode `lean`.
     let kinds = messages
         .iter()
         .map(|message| (encoded(message)[0], name(message)));
@@ -426,7 +426,7 @@ fn messages<'a>(replies: &'a [u8], names: &'a [u8]) -> Vec<Message<'a>> {
             number: 0x0708,
             decree,
         },
-        // What mode L adds.
+        // What mode `lean` adds.
         Message::Propose {
             regency,
             decree,
@@ -586,7 +586,8 @@ fn digest(mark: u8) -> Digest {
     }))
 }
 
-/// A bundle of two operations: with tags, signed, with neither, and as trusted clients sign in mode L.
+/// A bundle of two operations: with tags, signed, with neither, and as trusted clients sign in mode
+/// `lean`.
 fn bundles(scope: &Scope) -> [Vec<u8>; 4] {
     let write = |finish: &dyn Fn(&mut BundleWriter) -> Vec<u8>| {
         let mut writer = BundleWriter::new(ClientId([0xc1; 16]));

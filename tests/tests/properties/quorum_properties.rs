@@ -389,7 +389,7 @@ impl History {
     }
 }
 
-/// Mode F with 4f+1 correct acceptors, f liars, and leaders that all lie. Leaders show each
+/// Mode `fab` with 4f+1 correct acceptors, f liars, and leaders that all lie. Leaders show each
 /// acceptor another voucher and another value. Liars report anything, each time anew.
 fn fab_history(f: usize, seed: u64, seen: &mut Seen) {
     let mut history = History::new(fab(f), 4 * f + 1, seed);
@@ -451,8 +451,8 @@ fn lying_leader_shows_a_voucher(history: &mut History, who: usize, newest: u64) 
     });
 }
 
-/// Mode C without liars. A leader gathers once and proposes one value. Messages are late or lost,
-/// in some regencies most of them.
+/// Mode `crash` without liars. A leader gathers once and proposes one value. Messages are late or
+/// lost, in some regencies most of them.
 fn crash_history(f: usize, seed: u64, seen: &mut Seen) {
     let mut history = History::new(crash(f), 2 * f + 1, seed);
     let mut proposals: BTreeMap<u64, Value> = [(0, value(0))].into();
@@ -500,7 +500,7 @@ fn crash_history(f: usize, seed: u64, seen: &mut Seen) {
     history.check(f + 1, seen);
 }
 
-/// Mode F by its words: the value that 2f+1 of 4f+1 report, whatever their psn.
+/// Mode `fab` by its words: the value that 2f+1 of 4f+1 report, whatever their psn.
 fn most_reported(f: usize, reports: &[Option<Reported>]) -> Choice {
     let mut counts: BTreeMap<Value, usize> = BTreeMap::new();
     for report in reports.iter().flatten() {
@@ -512,8 +512,8 @@ fn most_reported(f: usize, reports: &[Option<Reported>]) -> Choice {
     bound.map_or(Choice::Free, Choice::Must)
 }
 
-/// Mode C by its words: the value of the highest psn. The reports that [`reported`] makes give one
-/// psn one value.
+/// Mode `crash` by its words: the value of the highest psn. The reports that [`reported`] makes
+/// give one psn one value.
 fn newest_reported(reports: &[Option<Reported>]) -> Choice {
     let mut newest: Option<Reported> = None;
     for report in reports.iter().flatten() {

@@ -342,7 +342,7 @@ fn a_window_is_not_enough_for_what_was_forgotten() {
 }
 
 /// A proposal of its earlier run may still wait in a queue of an acceptor that has answered it.
-/// Nobody voted for its regencies in mode C, so it could lead the same one again.
+/// Nobody voted for its regencies in mode `crash`, so it could lead the same one again.
 #[test]
 fn in_mode_crash_a_proposer_returns_above_all_its_old_proposals() {
     let mut scenario = scenario(FaultModel::Crash, Vec::new());

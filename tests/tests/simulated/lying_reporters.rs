@@ -87,9 +87,9 @@ fn only_the_leader_shows_its_voucher() {
     assert_served(&mut world);
 }
 
-/// The same in mode F. Two correct acceptors and the liar voted for a value. The leader's voucher lacks the
-/// report of the liar, so the decree is free. With that report it is bound, and the victim would refuse
-/// what the leader proposes.
+/// The same in mode `fab`. Two correct acceptors and the liar voted for a value. The leader's
+/// voucher lacks the report of the liar, so the decree is free. With that report it is bound, and
+/// the victim would refuse what the leader proposes.
 #[test]
 fn only_the_leader_shows_its_voucher_in_mode_fab() {
     let scenario = Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS);

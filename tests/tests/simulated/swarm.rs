@@ -233,7 +233,8 @@ fn seeds_in_which_changes_found_a_fault_are_clean() {
     run(FaultModel::Crash, 1329..1330);
     // A restarted learner signed an older checkpoint without the end that was withdrawn later.
     run(FaultModel::Fab, 2153..2154);
-    // A state became corrupt after the cluster had changed to mode C, which does not bear that.
+    // A state became corrupt after the cluster had changed to mode `crash`, which does not bear
+    // that.
     run(FaultModel::Fab, 10_476..10_477);
     // A new leader restarted amid its first proposals, and gave a NOOP another time.
     run(FaultModel::Fab, 20_124..20_125);

@@ -1,4 +1,4 @@
-//! Tentative execution, in modes L and F. `two_steps.rs` counts its message delays.
+//! Tentative execution, in modes `lean` and `fab`. `two_steps.rs` counts its message delays.
 
 use std::time::Duration;
 

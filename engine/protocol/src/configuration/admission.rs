@@ -13,7 +13,7 @@ pub enum Admission {
     Mac,
     /// An Ed25519 signature on every bundle.
     Signed,
-    /// Nothing: the links authenticate clients. Mode C only.
+    /// Nothing: the links authenticate clients. Mode `crash` only.
     Link,
 }
 

@@ -23,13 +23,13 @@ pub struct Tuning {
     pub waiting_bundles_max: usize,
     /// The most bytes of bundles that wait at the leader.
     pub waiting_bytes_max: usize,
-    /// Mode L: the node executes decrees before they are decided
+    /// Mode `lean`: the node executes decrees before they are decided
     /// ([`crate::protocol::ordering::tentative`]). Its host must be able to undo that.
     pub tentative: bool,
     /// The state is in another process, which makes snapshots in its own time. The results of each
     /// decree cover that state.
     pub snapshots_may_differ: bool,
-    /// Mode C: how long a leader may answer reads of the newest state alone
+    /// Mode `crash`: how long a leader may answer reads of the newest state alone
     /// ([`crate::protocol::reads`]). All nodes need the same value. None: it never does.
     pub read_lease: Option<Duration>,
     /// The most decrees that a learner keeps for other learners.

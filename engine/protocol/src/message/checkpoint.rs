@@ -30,12 +30,12 @@ impl Signable for Checkpoint {
     }
 }
 
-/// A learner's checkpoint. Signed in mode F. In mode C, receivers trust the link.
+/// A learner's checkpoint. Signed in mode `fab`. In mode `crash`, receivers trust the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedCheckpoint {
     pub checkpoint: Checkpoint,
     pub learner: NodeId,
-    /// All zero in mode C.
+    /// All zero in mode `crash`.
     pub signature: Signature,
 }
 
@@ -56,7 +56,7 @@ pub struct CheckpointSignature {
     pub learner: NodeId,
     /// The results that the learner signed.
     pub results: Digest,
-    /// The signature of the whole checkpoint; all zero in mode C.
+    /// The signature of the whole checkpoint; all zero in mode `crash`.
     pub signature: Signature,
 }
 

@@ -12,9 +12,9 @@
 //! | `Accepted` | acceptor | learners | link MAC | every T0/4 to each learner, until its `Ack` or low ≥ d |
 //! | `Replies`, `RepliesDigest` | learner | client | link MAC | never: learners answer a retry with `Found` |
 //! | `Found` | learner | client | link MAC | when the client retries |
-//! | `Tentative` | acceptor, in modes L and F | client | link MAC; n − f equal votes count | never: `Replies` follow |
+//! | `Tentative` | acceptor, in modes `lean` and `fab` | client | link MAC; n − f equal votes count | never: `Replies` follow |
 //! | `Ack` | learner | leader; acceptors, proposers | link MAC | to the leader after each turn that learned something, to all others within T0/8; every `Status` includes it |
-//! | `Checkpoint` | learner | all | signature (mode C: link MAC) | every T0/4 until a certificate ≥ c |
+//! | `Checkpoint` | learner | all | signature (mode `crash`: link MAC) | every T0/4 until a certificate ≥ c |
 //! | `Certificate` | any node | a node that is behind | the signatures inside | when a `Status` shows a lower low |
 //! | `Status` | node | all; client | link MAC | at each interval of half a second, idle or not; to a client for each new link and each retry |
 //! | `Ping` | node | all; some clients | link MAC | with each `Status` to all; with replies, at most four times per interval |
@@ -25,39 +25,39 @@
 //! | `Settled` | learner | the node that asked | link MAC; f+1 equal answers count | when asked |
 //! | `Busy` | node | client | link MAC | for every bundle that finds no room, every first try at a node that does not lead, and every bundle whose least time is too far ahead |
 //! | `RegencyVote` | proposer | proposers | signature | until the proposer has entered the regency |
-//! | `HandOver` | leader(r), then proposers that follow it | proposers | signature (mode C: link MAC) | by the leader until r ends |
+//! | `HandOver` | leader(r), then proposers that follow it | proposers | signature (mode `crash`: link MAC) | by the leader until r ends |
 //! | `Proof` | any node | all | the signatures inside | when a `Status` shows a lower regency |
 //! | `Gather` | leader(r) | acceptors | the proof inside | until n − f reports arrived |
 //! | `Report` | acceptor | leader(r) | signature | for each `Gather` |
 //! | `NewRegency` | leader(r) | acceptors | the signatures inside | until the `Status` of the acceptor shows the plan |
-//! | `Endorse` | acceptor, in mode L | acceptors | signature | until the `Status` of an acceptor shows the plan |
-//! | `Endorsed` | acceptor, in mode L | acceptor that lacks the plan | the signatures inside | for each `Status` without the plan |
-//! | `AskProposal` | acceptor that lacks a bound proposal, in mode L; proposer that knows of an open vote | leader | link MAC | after T0/4 in which none came; at each interval |
-//! | `Dispute` | leader(r), in mode L | the acceptor that can settle it | the signatures inside | while the verdict is missing, every T0 |
-//! | `Verdict` | acceptor, in mode L | leader(r) | signature | for each `Dispute` |
+//! | `Endorse` | acceptor, in mode `lean` | acceptors | signature | until the `Status` of an acceptor shows the plan |
+//! | `Endorsed` | acceptor, in mode `lean` | acceptor that lacks the plan | the signatures inside | for each `Status` without the plan |
+//! | `AskProposal` | acceptor that lacks a bound proposal, in mode `lean`; proposer that knows of an open vote | leader | link MAC | after T0/4 in which none came; at each interval |
+//! | `Dispute` | leader(r), in mode `lean` | the acceptor that can settle it | the signatures inside | while the verdict is missing, every T0 |
+//! | `Verdict` | acceptor, in mode `lean` | leader(r) | signature | for each `Dispute` |
 //! | `Denied` | acceptor | proposer | the proof inside | for every outdated message, at most four times per interval |
 //! | `NackAuth` | acceptor | acceptors, proposers | link MAC | when the proposal comes again |
 //! | `AckAuth` | acceptor | acceptor that cannot verify the bundle | link MAC | for every `NackAuth` |
 //! | `WantSignature` | leader(r) | client | link MAC | for every `NackAuth`, at most once per T0/4; for every tagged bundle of a client that must sign |
 //! | `BundleSignature` | client, then the leader | leader; acceptors, proposers | the signature inside | for each `WantSignature` or `NackAuth` |
 //! | `AskPromises` | node that lost its disk | all | link MAC | every T0/4 until enough nodes answered |
-//! | `Promises` | node with its disk | the node that asked | the signatures inside; mode C: link MAC | when asked |
-//! | `SeenVotes` | learner | the node that voted | link MAC; f+1 answers count (mode C: one) | for each `Status` of a node that has restarted, or that shows fewer votes |
+//! | `Promises` | node with its disk | the node that asked | the signatures inside; mode `crash`: link MAC | when asked |
+//! | `SeenVotes` | learner | the node that voted | link MAC; f+1 answers count (mode `crash`: one) | for each `Status` of a node that has restarted, or that shows fewer votes |
 //! | `AskClients` | node that does not execute | learners | link MAC | for each `Status` with more changes |
-//! | `Clients` | learner | the node that asked | link MAC; f+1 equal answers count (mode C: one) | when asked |
+//! | `Clients` | learner | the node that asked | link MAC; f+1 equal answers count (mode `crash`: one) | when asked |
 //! | `Birth` | any node | all, clients | the signatures inside | for every message of an older epoch |
 //! | `AskBirths` | client | nodes of a newer epoch | link MAC | for a message of that epoch |
-//! | `Snapshot` | learner | learners | signature (mode C: link MAC) | every T0/4 until a snapshot ≥ s is certified |
+//! | `Snapshot` | learner | learners | signature (mode `crash`: link MAC) | every T0/4 until a snapshot ≥ s is certified |
 //! | `SnapshotCertificate` | learner | learner that is behind | the signatures inside | for every `AskSnapshot`, every `Pull` below the log, and every message that shows an older one, at most once per T0/4 |
 //! | `AskSnapshot` | learner that diverged, or receives a snapshot | learners | link MAC | every T0 until the snapshot is installed |
 //! | `FetchChunk` | learner | learner that holds the chunk | link MAC | to a faster learner, or after T0 |
 //! | `Chunk` | learner | the node that asked | link MAC; its digest, under the signed root | when asked |
-//! | `Query` | client | learners (mode C: one) | link MAC; f+1 equal answers count | never: the client has the question ordered |
+//! | `Query` | client | learners (mode `crash`: one) | link MAC; f+1 equal answers count | never: the client has the question ordered |
 //! | `Answer` | learner | client | link MAC | when asked |
 //! | `AskFrontier` | client | acceptors that get no `Query` | link MAC | never |
 //! | `Frontier` | acceptor | client | link MAC | for each `AskFrontier`, and each `Query` for the newest state |
-//! | `AskLease` | leader(r), in mode C | acceptors | link MAC | every L/4 while clients read the newest state |
-//! | `Lease` | acceptor, in mode C | leader(r) | link MAC | for each `AskLease` |
+//! | `AskLease` | leader(r), in mode `crash` | acceptors | link MAC | every L/4 while clients read the newest state |
+//! | `Lease` | acceptor, in mode `crash` | leader(r) | link MAC | for each `AskLease` |
 //!
 //! The leader change uses the messages from `RegencyVote` to `Denied` (protocol.md sections 3 and
 //! 4). The next four concern bundles that some acceptors cannot verify (section 5.1). The five from
@@ -119,9 +119,9 @@ pub enum Message<'a> {
         regency: Regency,
         decree: Decree,
         value: Value,
-        /// Mode L with f = 1: the leader's tags of regency, decree and value.
+        /// Mode `lean` with f = 1: the leader's tags of regency, decree and value.
         seal: Option<Seal>,
-        /// Not yet checked. In mode L a new leader leaves it out if most acceptors hold it.
+        /// Not yet checked. In mode `lean` a new leader leaves it out if most acceptors hold it.
         body: Body,
     },
     /// A proposal with one shard in place of the body ([`crate::protocol::dispersal`]).
@@ -129,7 +129,7 @@ pub enum Message<'a> {
         regency: Regency,
         decree: Decree,
         value: Value,
-        /// Mode L: as in `Propose`.
+        /// Mode `lean`: as in `Propose`.
         seal: Option<Seal>,
         body_bytes: u32,
         /// The Merkle root of the shards. In protocol version 1, the digests of all, by place.
@@ -346,7 +346,7 @@ pub enum Message<'a> {
         number: u64,
         /// The newest decree of the state.
         decree: Decree,
-        /// Mode C: the leader held its lease, so no other state is newer.
+        /// Mode `crash`: the leader held its lease, so no other state is newer.
         newest: bool,
         /// None if the state machine has no answer, or too long a one.
         reply: Option<&'a [u8]>,

@@ -5,7 +5,7 @@
 //! | `Lead` | the first proposal of a leader in its regency | a higher regency |
 //! | `Proposal` | nothing: only earlier releases store it | low ≥ d |
 //! | `Vote` | `Accepted` | low ≥ d |
-//! | `Plan` | `Accepted` for what the plan binds (mode L) | a higher one |
+//! | `Plan` | `Accepted` for what the plan binds (mode `lean`) | a higher one |
 //! | `Promise` | `Report` | a higher one |
 //! | `Entered` | a proposer's messages in the regency, if its node is no acceptor | a higher regency |
 //! | `NewRegency` | `NewRegency`, and the first proposal | a higher regency |
@@ -42,7 +42,7 @@ pub enum Record {
     Vote {
         regency: Regency,
         decree: Decree,
-        /// Mode L with f = 1: the leader's tags of the proposal.
+        /// Mode `lean` with f = 1: the leader's tags of the proposal.
         seal: Option<Seal>,
         batch: Batch,
     },

@@ -36,7 +36,7 @@ impl Signable for HandOver {
 }
 
 /// `Pol(r)`: 2f+1 signed votes of distinct proposers for r or higher ones. Empty for regency 0 and
-/// in mode C.
+/// in mode `crash`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProofOfLeadership {
     /// Ascending by signer.
@@ -50,8 +50,8 @@ pub struct Report {
     pub regency: Regency,
     /// The newest checkpoint certificate; none before the first.
     pub low: Option<Certificate>,
-    /// Mode L: the newest plan that the acceptor adopted, of the regency of all its votes. None means
-    /// regency 0, which has no plan.
+    /// Mode `lean`: the newest plan that the acceptor adopted, of the regency of all its votes.
+    /// None means regency 0, which has no plan.
     pub plan: Option<Box<EndorsedPlan>>,
     /// The votes for decrees in `(low, low + W]`, strictly ascending.
     pub votes: Vec<ReportedVote>,
@@ -63,11 +63,11 @@ pub struct ReportedVote {
     /// The regency of the vote.
     pub psn: Regency,
     pub value: Value,
-    /// Mode L with f = 1: the tags of that regency's leader.
+    /// Mode `lean` with f = 1: the tags of that regency's leader.
     pub seal: Option<Seal>,
 }
 
-/// What the leader of a regency is bound to (mode L). It follows from the leader's voucher.
+/// What the leader of a regency is bound to (mode `lean`). It follows from the leader's voucher.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BoundPlan {
     pub regency: Regency,
@@ -107,7 +107,7 @@ pub struct NewRegency {
     pub proof: ProofOfLeadership,
     /// n − f reports of distinct acceptors, ascending by signer.
     pub voucher: Vec<Signed<Report>>,
-    /// Mode L: what acceptors said of disputed values, ascending by signer. Mostly none.
+    /// Mode `lean`: what acceptors said of disputed values, ascending by signer. Mostly none.
     pub verdicts: Vec<Signed<Verdict>>,
 }
 
@@ -149,7 +149,7 @@ impl SeenVotes {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Promises {
     pub regency: Regency,
-    /// The proof of that regency; empty in regency 0 and in mode C.
+    /// The proof of that regency; empty in regency 0 and in mode `crash`.
     pub proof: ProofOfLeadership,
     /// The highest regency that the node voted for, or its own regency if that is higher.
     pub voted: Regency,

@@ -1,4 +1,4 @@
-//! What shows an acceptor who proposed a value, without a signature (mode L with f = 1).
+//! What shows an acceptor who proposed a value, without a signature (mode `lean` with f = 1).
 
 use twostep_crypto::Tag;
 

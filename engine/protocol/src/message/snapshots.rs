@@ -26,12 +26,12 @@ impl Signable for Snapshot {
     }
 }
 
-/// A learner's snapshot. Signed in mode F. In mode C, receivers trust the link.
+/// A learner's snapshot. Signed in mode `fab`. In mode `crash`, receivers trust the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedSnapshot {
     pub snapshot: Snapshot,
     pub learner: NodeId,
-    /// All zero in mode C.
+    /// All zero in mode `crash`.
     pub signature: Signature,
 }
 
@@ -47,7 +47,7 @@ pub struct SnapshotCertificate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSignature {
     pub learner: NodeId,
-    /// Its signature over the whole snapshot; all zero in mode C.
+    /// Its signature over the whole snapshot; all zero in mode `crash`.
     pub signature: Signature,
 }
 

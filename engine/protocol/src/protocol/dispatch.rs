@@ -106,7 +106,8 @@ impl SubProtocols {
         message: Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
-        // Signatures cost most, so this node checks a bounded number of each peer. In mode C it checks none.
+        // Signatures cost most, so this node checks a bounded number of each peer. In mode `crash`
+        // it checks none.
         let (signatures, now) = (message.signatures(), turn.now);
         let is_costly = signatures > 0 && !turn.member.crash_only();
         if is_costly && !turn.peers.may_check(from, signatures, now) {
@@ -356,7 +357,7 @@ impl SubProtocols {
         taken.or_else(|why| self.on_refused(regency, why, turn))
     }
 
-    /// Mode C: a leader needs no proof (protocol.md section 2).
+    /// Mode `crash`: a leader needs no proof (protocol.md section 2).
     pub(super) fn enter_if_trusted(&mut self, from: NodeId, regency: Regency, turn: &mut Turn<'_>) {
         let member = turn.member;
         let trusted = member.crash_only() && member.configuration.leader(regency) == from;
@@ -439,7 +440,7 @@ impl SubProtocols {
         self.auth.attest(from, nack, sent, turn)
     }
 
-    /// Enters a higher regency in mode C, which needs no proof.
+    /// Enters a higher regency in mode `crash`, which needs no proof.
     pub(super) fn enter(&mut self, regency: Regency, turn: &mut Turn<'_>) {
         let (change, ordering) = (&mut self.regency_change, &mut self.ordering);
         if !change.lease.may_enter(turn.now) {

@@ -28,15 +28,16 @@
 //! it returns it votes for the next regency, and its later answers name that vote. `tests/model`
 //! visits all states of these rules for f = 1.
 //!
-//! In mode C nothing is proved, and any proposer may have led. So all other proposers and acceptors
-//! with disks must answer. A proposer without its disk is no danger: it also lost what it had
-//! gathered. If more than f acceptors lose their disks at once, the cluster cannot recover.
+//! In mode `crash` nothing is proved, and any proposer may have led. So all other proposers and
+//! acceptors with disks must answer. A proposer without its disk is no danger: it also lost what it
+//! had gathered. If more than f acceptors lose their disks at once, the cluster cannot recover.
 //!
 //! Answers to an earlier run cannot arrive, because each run makes its links anew. But a proposal of
-//! an earlier run may wait in one queue of a node while another queue brings the question. In mode F
-//! this does no harm, since proposers voted for its regency before. In mode C the answer leaves that
-//! regency out, and the node may lead it again. So there a proposer abstains until C + 2W as well:
-//! all old proposals are at or below that, and it proposes only above its newest checkpoint.
+//! an earlier run may wait in one queue of a node while another queue brings the question. In mode
+//! `fab` this does no harm, since proposers voted for its regency before. In mode `crash` the
+//! answer leaves that regency out, and the node may lead it again. So there a proposer abstains
+//! until C + 2W as well: all old proposals are at or below that, and it proposes only above its
+//! newest checkpoint.
 //!
 //! Bounded: one answer of each node, with as many signatures as three certificates.
 
@@ -71,7 +72,7 @@ pub struct PromiseRecovery {
     /// The other proposers and acceptors. Learners promise nothing.
     others: NodeSet,
     answered: NodeSet,
-    /// What the proposers answered; in mode C what all nodes did.
+    /// What the proposers answered; in mode `crash` what all nodes did.
     regencies: Vec<Regency>,
     /// The highest certified checkpoint of the answers.
     low: Decree,
@@ -156,8 +157,8 @@ impl PromiseRecovery {
 }
 
 /// The lowest regency in which a node without its disk may take part. `voted` holds the answers of
-/// at least 2f+1 other proposers; in mode C, of all nodes. `proposes`: whether the node itself is a
-/// proposer.
+/// at least 2f+1 other proposers; in mode `crash`, of all nodes. `proposes`: whether the node
+/// itself is a proposer.
 pub fn regency_floor(quorums: &Quorums, proposes: bool, voted: &mut [Regency]) -> Regency {
     voted.sort_unstable();
     let Some(leadership) = quorums.leadership else {

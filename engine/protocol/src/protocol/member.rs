@@ -93,12 +93,12 @@ impl Member {
         self.configuration.quorums()
     }
 
-    /// Mode C: nodes only crash, so nothing is signed, and the leader is trusted.
+    /// Mode `crash`: nodes only crash, so nothing is signed, and the leader is trusted.
     pub fn crash_only(&self) -> bool {
         self.configuration.model() == FaultModel::Crash
     }
 
-    /// Whether the cluster is in mode L.
+    /// Whether the cluster is in mode `lean`.
     pub fn is_lean(&self) -> bool {
         self.configuration.model() == FaultModel::Lean
     }
@@ -129,7 +129,7 @@ impl Member {
         self.seals.as_ref().map_or(seal.is_none(), genuine)
     }
 
-    /// Mode L: whether clients made all bundles of a batch that is reported, bound or decided.
+    /// Mode `lean`: whether clients made all bundles of a batch that is reported, bound or decided.
     pub fn verify(&self, batch: &Batch) -> Result<(), Refusal> {
         let mut verifier = self.verifier.bound_batch();
         for bundle in batch.bundles() {

@@ -442,7 +442,8 @@ impl SubProtocols {
                 let quorums = turn.member.quorums();
                 let done = ordering.acks.held_by(quorums.ack);
                 // The leader does not repeat what enough learners acknowledged: the others pull it. With 2f+1
-                // learners a pull may bring nothing. In mode L acceptors get it below, without the body.
+                // learners a pull may bring nothing. In mode `lean` acceptors get it below, without
+                // the body.
                 let done = if quorums.pulls_suffice() || turn.member.is_lean() {
                     done
                 } else {

@@ -18,7 +18,7 @@
 //! | a restarted node asks what others saw of its votes | as if the journal took no records |
 //! | the journal works again | the node records what waited, then sends it |
 //!
-//! In mode C a leader only falls silent. The next one takes over when its time-out fires.
+//! In mode `crash` a leader only falls silent. The next one takes over when its time-out fires.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

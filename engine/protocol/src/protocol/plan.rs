@@ -17,7 +17,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan that binds nothing: that of regency 0, and in mode C of every regency.
+    /// The plan that binds nothing: that of regency 0, and in mode `crash` of every regency.
     pub fn open() -> Plan {
         Plan::default()
     }
@@ -30,7 +30,7 @@ impl Plan {
         self.choices.get(&decree).copied().unwrap_or(Choice::Free)
     }
 
-    /// What acceptors endorse in mode L.
+    /// What acceptors endorse in mode `lean`.
     pub fn bound(&self, regency: Regency) -> BoundPlan {
         let bound = self
             .choices

@@ -97,8 +97,8 @@ impl Replica {
     }
 }
 
-/// Mode L: for how long at most new leaders refuse the reports of this node, because it has voted for a
-/// time that is still ahead (protocol.md section 11).
+/// Mode `lean`: for how long at most new leaders refuse the reports of this node, because it has
+/// voted for a time that is still ahead (protocol.md section 11).
 pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     let ordering = &replica.protocols.ordering;
     let voted = ordering.reported_time(&replica.member)?;

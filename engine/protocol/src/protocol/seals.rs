@@ -1,4 +1,4 @@
-//! Mode L with f = 1: a leader adds a tag for each acceptor to its proposals.
+//! Mode `lean` with f = 1: a leader adds a tag for each acceptor to its proposals.
 //!
 //! The link shows the receiver who proposed, and nobody else. Acceptors show the tags in their reports, and
 //! each other acceptor can check its own. `regency_change/disputes.rs` says who needs that.

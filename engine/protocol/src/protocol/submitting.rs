@@ -159,7 +159,8 @@ impl SubProtocols {
     }
 
     /// As leader: whether n − f acceptors are known to have left the votes of earlier regencies behind. Until
-    /// then, in mode L, a bundle with a bad signature could spoil one report too many (lean.md).
+    /// then, in mode `lean`, a bundle with a bad signature could spoil one report too many
+    /// (lean.md).
     fn is_established(&self, turn: &Turn<'_>) -> bool {
         let ordering = &self.ordering;
         let decided = |proposer: &Proposer| ordering.progress(turn.member) > proposer.began_above();

@@ -23,7 +23,7 @@
 //! begins no change while such a learner is down. A node that comes back after all others have left waits for nobody.
 //!
 //! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
-//! stay have the end (into mode C: none), and no node has begun it.
+//! stay have the end (into mode `crash`: none), and no node has begun it.
 //!
 //! *A node that leaves* may have the only certificate of the end. It goes on until nodes that stay
 //! have shown the birth, too.

@@ -31,7 +31,7 @@ pub(crate) struct Agenda {
     pub suspect: bool,
     /// The plan of the regency came: take the proposals that waited for it.
     pub replay_early: bool,
-    /// Mode L: something came that the acceptor needs before it votes in this regency.
+    /// Mode `lean`: something came that the acceptor needs before it votes in this regency.
     pub adopt_plan: bool,
     /// A new leader got something that it waits for: lead if everything is there.
     pub lead: bool,

@@ -28,13 +28,15 @@ use crate::types::{ClientId, Digest, NodeId, Party};
 pub struct RequestVerifier {
     scope: Scope,
     admission: Admission,
-    /// Mode L: authenticators name the client's keys.
+    /// Mode `lean`: authenticators name the client's keys.
     identified: bool,
-    /// Mode L: whether a leader may propose a bundle for its tag alone. With f ≥ 2, a few bundles with bad
-    /// signatures could spoil the reports of more than f acceptors, each with too few holders to vouch for it.
+    /// Mode `lean`: whether a leader may propose a bundle for its tag alone. With f ≥ 2, a few
+    /// bundles with bad signatures could spoil the reports of more than f acceptors, each with too
+    /// few holders to vouch for it.
     proposes_tagged: bool,
-    /// Mode C with admission by link: acceptors take every client, and learners check the list. A refusal
-    /// could stop the order, because the leader's own vote may bind later regencies.
+    /// Mode `crash` with admission by link: acceptors take every client, and learners check the
+    /// list. A refusal could stop the order, because the leader's own vote may bind later
+    /// regencies.
     believes_leader: bool,
     me: NodeId,
     identity: Arc<Identity>,
@@ -64,7 +66,7 @@ struct ClientKeys {
     doubted: Arc<AtomicBool>,
 }
 
-/// Mode L: when the tag of a trusted client replaces its signature.
+/// Mode `lean`: when the tag of a trusted client replaces its signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TagsCount {
     Always,
@@ -193,8 +195,9 @@ impl RequestVerifier {
         self.check_one(bundle, digest, TagsCount::Always)
     }
 
-    /// The same for a bundle that this node would propose. In mode L it checks the signature of a trusted
-    /// client once it has seen a bad one, so the client cannot depose one leader after the other.
+    /// The same for a bundle that this node would propose. In mode `lean` it checks the signature
+    /// of a trusted client once it has seen a bad one, so the client cannot depose one leader after
+    /// the other.
     pub(crate) fn check_submitted(
         &self,
         bundle: &BundleView<'_>,
@@ -237,7 +240,7 @@ impl RequestVerifier {
         results
     }
 
-    /// The same with a result that all nodes share: in mode L only the signature counts.
+    /// The same with a result that all nodes share: in mode `lean` only the signature counts.
     pub(crate) fn check_for_all(
         &self,
         bundle: &BundleView<'_>,
@@ -265,8 +268,9 @@ impl RequestVerifier {
         self.verifies(true)
     }
 
-    /// Mode L: the same for a batch that may be decided. This node need not list its clients: it may learn of
-    /// them only after it has voted. Learners open no session for a client that a liar made up.
+    /// Mode `lean`: the same for a batch that may be decided. This node need not list its clients:
+    /// it may learn of them only after it has voted. Learners open no session for a client that a
+    /// liar made up.
     pub fn bound_batch(&self) -> BatchVerifier<'_> {
         self.verifies(false)
     }

@@ -21,7 +21,7 @@ pub struct Proposal {
     pub regency: Regency,
     pub decree: Decree,
     pub batch: Batch,
-    /// Mode L with f = 1: the leader's tags of the [`Vote`] that it asks for.
+    /// Mode `lean` with f = 1: the leader's tags of the [`Vote`] that it asks for.
     pub seal: Option<Seal>,
 }
 
@@ -30,7 +30,7 @@ pub struct Proposal {
 pub(crate) struct ReceivedProposal {
     /// The vote that the leader asks for.
     pub vote: Vote,
-    /// Not yet checked. In a box, because only mode L has one.
+    /// Not yet checked. In a box, because only mode `lean` has one.
     pub seal: Option<Box<Seal>>,
     pub body: Body,
     /// The parsed body, if another loop has checked it.
@@ -89,7 +89,7 @@ impl Proposal {
         self.with_body(self.batch.body().clone())
     }
 
-    /// Mode L: the same without the body, for acceptors that hold it.
+    /// Mode `lean`: the same without the body, for acceptors that hold it.
     pub fn without_body(&self) -> Message<'static> {
         self.with_body(Body::from_static(b""))
     }

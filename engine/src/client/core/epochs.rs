@@ -59,7 +59,7 @@ impl ClientCore {
             // Two copies still say that it was repeated.
             call.sent = call.sent.min(2);
         }
-        // Only mode C has leases. Elsewhere the answer of the leader alone is never enough.
+        // Only mode `crash` has leases. Elsewhere the answer of the leader alone is never enough.
         self.tuning.read_lease &= reply_quorum == 1;
         self.is_served = false;
         self.reads.begin_again();

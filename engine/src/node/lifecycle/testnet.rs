@@ -46,7 +46,8 @@ use crate::types::{Digest, NodeId};
 pub struct TestnetPlan {
     pub mode: FaultModel,
     pub f: usize,
-    /// How many nodes execute requests: 3f+1 or 2f+1 in modes F and L, 2f+1 in mode C.
+    /// How many nodes execute requests: 3f+1 or 2f+1 in modes `fab` and `lean`, 2f+1 in mode
+    /// `crash`.
     pub learners: usize,
     /// How clients authenticate their requests. `None` is the default of the mode.
     pub admission: Option<Admission>,
@@ -61,7 +62,7 @@ pub struct TestnetPlan {
     pub limits: Limits,
     pub options: NodeOptions,
     pub carrier: Carrier,
-    /// Whether nodes execute decrees before they are decided. Only mode L allows it.
+    /// Whether nodes execute decrees before they are decided. Only mode `lean` allows it.
     pub tentative: bool,
     pub misbehaviour: bool,
     /// The root of the snapshot that the cluster begins with. Each learner needs a copy of that backup.

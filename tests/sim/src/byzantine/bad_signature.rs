@@ -1,4 +1,5 @@
-//! What a trusted client of mode L can make: a bundle that only some correct nodes take for authentic.
+//! What a trusted client of mode `lean` can make: a bundle that only some correct nodes take for
+//! authentic.
 
 use twostep_crypto::{Identity, authenticator_key};
 use twostep_engine::configuration::Configuration;

@@ -58,8 +58,8 @@ pub const CLIENT_STRATEGIES: [ClientEntry; 7] = [
     entry("seq-reuser", Attack::ReuseNumbers, true),
 ];
 
-/// Mode L: a client that the nodes trust. The order bears it only while all nodes are correct, so it is not drawn
-/// with the others.
+/// Mode `lean`: a client that the nodes trust. The order bears it only while all nodes are correct,
+/// so it is not drawn with the others.
 pub const BAD_SIGNATURE: ClientEntry = entry("bad-signature", Attack::SpoilSignature, true);
 
 const fn entry(name: &'static str, attack: Attack, signs: bool) -> ClientEntry {

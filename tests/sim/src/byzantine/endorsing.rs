@@ -1,4 +1,4 @@
-//! Strategies in a leader change of mode L (lean.md).
+//! Strategies in a leader change of mode `lean` (lean.md).
 
 use twostep_crypto::{Digest, Signed};
 use twostep_engine::machine::To;

@@ -1,5 +1,5 @@
 //! A leader that gives the body of one value another length at each node. The value does not cover
-//! authenticators, and in mode L a good signature makes up for any tags.
+//! authenticators, and in mode `lean` a good signature makes up for any tags.
 
 use twostep_engine::machine::To;
 use twostep_engine::message::Message;

@@ -102,7 +102,8 @@ impl LocalNode {
             .into_signed()
     }
 
-    /// Mode L with f = 1: this node's tags of a proposal. They are good only if it leads the regency.
+    /// Mode `lean` with f = 1: this node's tags of a proposal. They are good only if it leads the
+    /// regency.
     pub fn seal(&self, vote: Vote) -> Option<Seal> {
         self.seals.as_ref().map(|keys| keys.seal(vote))
     }

@@ -137,8 +137,8 @@ impl Strategy for Reporter {
     }
 }
 
-/// Mode L: makes a false report look valid, as far as one node can. Its votes are for the regency of its
-/// plan, and those that it proposed itself have good tags.
+/// Mode `lean`: makes a false report look valid, as far as one node can. Its votes are for the
+/// regency of its plan, and those that it proposed itself have good tags.
 pub(super) fn fit_plan(report: &mut Report, ctx: &Context<'_>) {
     if ctx.node.configuration.model() != FaultModel::Lean {
         return;
@@ -189,8 +189,8 @@ pub(super) fn false_report(report: &Report, ctx: &mut Context<'_>) -> Report {
     lie
 }
 
-/// Another value than this one for a decree: a proposed one, if there is one. In mode L a report counts only
-/// if its values have bodies, and everybody has that of a NOOP.
+/// Another value than this one for a decree: a proposed one, if there is one. In mode `lean` a
+/// report counts only if its values have bodies, and everybody has that of a NOOP.
 fn other_value(ctx: &mut Context<'_>, decree: Decree, value: Value) -> Value {
     let rival = ctx.collusion.rival(decree, value);
     let lean = ctx.node.configuration.model() == FaultModel::Lean;

@@ -39,7 +39,7 @@ pub(super) fn draw(
     let leader_faults = leader_faults(&mut Random::fork(seed, "leaders"), scenario.tuning.t0);
     scenario.faults.extend(leader_faults);
     scenario.faults.sort_by_key(|fault| fault.at);
-    // Mode C, and some seeds of mode F, have crashes only.
+    // Mode `crash`, and some seeds of mode `fab`, have crashes only.
     let only_crashes = random.chance(100) && strategy.is_none();
     if constraints.model == FaultModel::Crash || only_crashes {
         return scenario;

@@ -67,7 +67,7 @@ impl Mix {
             EpochChanges::None if chance("mix renewals", 70) => EpochChanges::Renewals,
             epochs => epochs,
         };
-        // Mode C has 2f+1 learners anyway, but a later epoch may have another mode.
+        // Mode `crash` has 2f+1 learners anyway, but a later epoch may have another mode.
         let may_have_few = model != FaultModel::Crash || epochs == EpochChanges::All;
         let draws_few = !self.fixes_learners && may_have_few && chance("mix learners", 300);
         let draws_tentative = model != FaultModel::Crash && chance("mix tentative", 500);

@@ -10,7 +10,7 @@ use super::two_epochs::{FRESH_READS, GOES_ON, ONE_ORDER, TwoEpochs, VALID_REPORT
 
 const READY: (Decree, Change) = (Decree(1), Change::Ready);
 
-/// The rule must violate the property in modes C and F. Returns the numbers of steps.
+/// The rule must violate the property in modes `crash` and `fab`. Returns the numbers of steps.
 #[track_caller]
 fn breaks(
     property: &'static str,

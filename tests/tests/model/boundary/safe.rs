@@ -2,9 +2,9 @@
 //!
 //! | model | states |
 //! |---|---|
-//! | K = 1, W = 2, modes C, L and F | 7,322, 7,322 and 54,396 |
-//! | K = 2, W = 4, mode C | 738,975 |
-//! | K = 2, W = 4, mode F, at most one change is ready | 9,921,310 |
+//! | K = 1, W = 2, modes `crash`, `lean` and `fab` | 7,322, 7,322 and 54,396 |
+//! | K = 2, W = 4, mode `crash` | 738,975 |
+//! | K = 2, W = 4, mode `fab`, at most one change is ready | 9,921,310 |
 
 use twostep_engine::configuration::Limits;
 use twostep_engine::quorum::Quorums;

@@ -1,4 +1,4 @@
-//! A correct acceptor of mode L: what the rules read, and what it sent.
+//! A correct acceptor of mode `lean`: what the rules read, and what it sent.
 
 use twostep_engine::protocol::ordering::rules::{AcceptorState, Rules};
 use twostep_engine::types::Regency;

@@ -1,4 +1,4 @@
-//! Wrong rules and wrong thresholds of mode L: the model must find each.
+//! Wrong rules and wrong thresholds of mode `lean`: the model must find each.
 //!
 //! Each test says how many steps the shortest path has. One decree and two regencies are enough for
 //! the first ones; those that confuse the plans of two regencies need three.

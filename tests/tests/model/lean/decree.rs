@@ -1,4 +1,4 @@
-//! One decree in mode L as a stateright model: its states and its steps.
+//! One decree in mode `lean` as a stateright model: its states and its steps.
 //!
 //! | who | in the state |
 //! |---|---|

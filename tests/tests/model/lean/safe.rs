@@ -1,4 +1,5 @@
-//! With the right rules, mode L stays safe and never gets stuck. Correct and lying nodes lead in all orders.
+//! With the right rules, mode `lean` stays safe and never gets stuck. Correct and lying nodes lead
+//! in all orders.
 //!
 //! | model | states |
 //! |---|---|

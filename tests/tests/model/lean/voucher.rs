@@ -1,4 +1,4 @@
-//! Vouchers of mode L, as bags of reports, and what they bind.
+//! Vouchers of mode `lean`, as bags of reports, and what they bind.
 //!
 //! As in `model/voucher.rs`, all vouchers for a regency are a short table, and each order of each bag
 //! is tried. Here a report also says which plan is the acceptor's newest, and a leader that named two

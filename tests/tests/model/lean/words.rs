@@ -1,4 +1,4 @@
-//! The steps of mode L in words.
+//! The steps of mode `lean` in words.
 
 use super::super::acceptor::Plan;
 use super::super::counterexample::{name, voucher};

@@ -22,7 +22,7 @@ use twostep_sim::testing::{
 
 use parts::parts;
 
-/// f = 1 in mode F with a small window, and with what mode L adds.
+/// f = 1 in mode `fab` with a small window, and with what mode `lean` adds.
 const BOUNDS: Bounds = Bounds {
     learners: 4,
     acceptors: 6,

@@ -25,15 +25,15 @@ pub(super) const BODY_HEADER: usize = TIME_BYTES + 4;
 /// The proof that a client made a bundle (protocol.md section 5.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Authenticator<'a> {
-    /// Mode C: links authenticate clients.
+    /// Mode `crash`: links authenticate clients.
     None,
     /// One tag of the bundle's digest for each acceptor and proposer, ascending by node id.
     Mac(&'a [u8]),
     /// An Ed25519 signature of the bundle's digest.
     Signature(Signature),
-    /// The same with the client's [public identity](twostep_crypto::PublicIdentity). Mode L: nodes that
-    /// do not list the client can check it, too. Clients that the nodes trust add tags, which cost less
-    /// to check.
+    /// The same with the client's [public identity](twostep_crypto::PublicIdentity). Mode `lean`:
+    /// nodes that do not list the client can check it, too. Clients that the nodes trust add tags,
+    /// which cost less to check.
     Identified {
         identity: &'a [u8; 64],
         signature: Signature,
@@ -272,7 +272,8 @@ impl Bundle {
     }
 }
 
-/// The range of the content in an encoded bundle that has tags or is of mode L; none for any other bytes.
+/// The range of the content in an encoded bundle that has tags or is of mode `lean`; none for any
+/// other bytes.
 pub fn authenticated_content(bundle: &[u8]) -> Option<Range<usize>> {
     let view = BundleView::skim(&mut Reader::new(bundle)).ok()?;
     let is_checked = matches!(

@@ -42,8 +42,9 @@ use crate::types::{Digest, Timestamp, Value};
 use bundle::{BODY_HEADER, BUNDLE_HEADER, TIME_BYTES};
 use malformed::Reader;
 
-/// The most bundles that a leader puts into a batch. In mode L acceptors vote for no larger one: each
-/// bundle may cost them the check of a signature, and a window of decrees may wait for all of these.
+/// The most bundles that a leader puts into a batch. In mode `lean` acceptors vote for no larger
+/// one: each bundle may cost them the check of a signature, and a window of decrees may wait for
+/// all of these.
 pub const BUNDLES_MAX: usize = 512;
 
 /// The checked body of one decree, and its value. Cheap to clone.

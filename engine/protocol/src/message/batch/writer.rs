@@ -146,7 +146,7 @@ impl BundleWriter {
     }
 
     /// Finishes the bundle with the signature that a fault model needs. `keys`: those of the voting
-    /// nodes, if they trust this client. Only mode L uses them.
+    /// nodes, if they trust this client. Only mode `lean` uses them.
     pub fn finish_signed_in(
         &mut self,
         model: FaultModel,
@@ -170,7 +170,7 @@ impl BundleWriter {
         &self.bytes
     }
 
-    /// Finishes the bundle without an authenticator, for mode C.
+    /// Finishes the bundle without an authenticator, for mode `crash`.
     pub fn finish_bare(&mut self, scope: &Scope) -> &[u8] {
         self.frame(scope, 0, 0);
         &self.bytes

@@ -15,7 +15,7 @@ pub struct Bounds {
     pub proposers: usize,
     /// W: the most votes of a report, and the most values of one `Pulled`.
     pub window: u64,
-    /// Mode L: there are seals, plans and verdicts.
+    /// Mode `lean`: there are seals, plans and verdicts.
     pub lean: bool,
     /// The largest body. Bytes.
     pub body_bytes_max: usize,
@@ -63,7 +63,7 @@ impl Bounds {
         new_regency.max(propose).max(pulled).max(replies)
     }
 
-    /// The largest message to a client: one with replies, and in mode L with a vote. Bytes.
+    /// The largest message to a client: one with replies, and in mode `lean` with a vote. Bytes.
     pub fn client_message_bytes_max(&self) -> usize {
         let vote = if self.lean { 8 + 32 } else { 0 };
         1 + 8 + vote + 4 + self.replies_bytes_max()

@@ -1,4 +1,4 @@
-//! Encodes what a new leader is bound to, and the acceptors' endorsements of it (mode L).
+//! Encodes what a new leader is bound to, and the acceptors' endorsements of it (mode `lean`).
 
 use twostep_crypto::{Context, Party, Scope, Signature, Signed};
 

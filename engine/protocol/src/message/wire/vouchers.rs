@@ -1,4 +1,4 @@
-//! Encodes vouchers, and in mode L what referees say of them.
+//! Encodes vouchers, and in mode `lean` what referees say of them.
 
 use twostep_crypto::{Context, Party, Scope, Signable, Signed};
 

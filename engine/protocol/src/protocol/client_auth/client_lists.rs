@@ -2,7 +2,7 @@
 //!
 //! Learners change the list when they execute an admin's request. Each `Status` says how many changes a node
 //! knows. A node that knows fewer and does not execute asks for the list, and takes the one that f+1 learners sent
-//! alike (mode C: one).
+//! alike (mode `crash`: one).
 //!
 //! Until then it may refuse a new client, or take requests of a revoked one. Others vote for what it refuses, and
 //! learners execute nothing of revoked clients. So the list never decides what is executed.

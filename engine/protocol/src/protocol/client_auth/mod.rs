@@ -170,7 +170,7 @@ impl ClientAuth {
     /// Keeps a proposal for which the acceptor would vote if all of its bundles were authentic.
     pub fn keep_unverified(&mut self, proposal: Proposal, turn: &mut Turn<'_>) {
         let (regency, decree, member) = (proposal.regency, proposal.decree, turn.member);
-        // In mode L all bundles are signed: nobody can verify what this node cannot.
+        // In mode `lean` all bundles are signed: nobody can verify what this node cannot.
         if member.configuration.admission() == Admission::Link || member.is_lean() {
             return;
         }

@@ -11,7 +11,7 @@ use crate::types::{Digest, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub vote: Vote,
-    /// Mode L: not yet checked.
+    /// Mode `lean`: not yet checked.
     pub seal: Option<Seal>,
     pub body_bytes: usize,
     /// The root of the shards, or in protocol version 1 the digest of each.

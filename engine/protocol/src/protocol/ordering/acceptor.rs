@@ -37,7 +37,7 @@ pub struct Acceptor {
     /// What the acceptor may vote for in the promised regency. None until the leader has shown its
     /// voucher.
     plan: Option<Plan>,
-    /// Mode L: the newest plan that it adopted, of the regency of all its votes.
+    /// Mode `lean`: the newest plan that it adopted, of the regency of all its votes.
     endorsed: Option<Arc<EndorsedPlan>>,
     votes: Window<Option<OpenVote>>,
     /// The highest decree for which it ever voted.
@@ -236,20 +236,20 @@ impl Acceptor {
         open.map(|(_, open)| report(&open.proposal)).collect()
     }
 
-    /// Mode L: the newest plan that it adopted. A report names it.
+    /// Mode `lean`: the newest plan that it adopted. A report names it.
     pub fn endorsed_plan(&self) -> Option<&EndorsedPlan> {
         self.endorsed.as_deref()
     }
 
-    /// Mode L: the endorsed plan takes the place of all earlier votes.
+    /// Mode `lean`: the endorsed plan takes the place of all earlier votes.
     pub fn adopt_endorsed(&mut self, endorsed: Arc<EndorsedPlan>) {
         self.votes.clear();
         self.plan = Some(Plan::from(&endorsed.plan));
         self.endorsed = Some(endorsed);
     }
 
-    /// Mode L, after a restart: the plan to which its votes belong. It still holds if the regency is the
-    /// same.
+    /// Mode `lean`, after a restart: the plan to which its votes belong. It still holds if the
+    /// regency is the same.
     pub fn restore_endorsed(&mut self, endorsed: EndorsedPlan) {
         if endorsed.plan.regency == self.promised {
             self.plan = Some(Plan::from(&endorsed.plan));

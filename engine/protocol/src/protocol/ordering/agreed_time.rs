@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the leader | a new value | gives it the (f+1)-th smallest clock of the acceptors. While it knows fewer than n − f, it proposes no requests |
 //! | an acceptor | a time more than D ahead of its own clock | does not vote yet; the leader repeats the proposal |
-//! | an acceptor in mode L, if f > 1 | a time more than 2·D ahead of both its kept time and f+1 clocks | does not vote yet |
+//! | an acceptor in mode `lean`, if f > 1 | a time more than 2·D ahead of both its kept time and f+1 clocks | does not vote yet |
 //! | a learner | the next decree | `time_d = max(time_{d−1} + 1, time of the batch)` (the engine's `Executor`) |
 //! | a learner | a bundle whose least time is above `time_d` | executes none of its requests |
 //! | any node | a bundle from a clock more than D ahead | tells the client, and does not track the bundle |
@@ -40,7 +40,7 @@ pub(crate) struct AgreedTime {
     error_max: Duration,
     /// Whether bundles may name a least time.
     dated: bool,
-    /// True in mode L with f > 1. There a leader may lie while this node's clock is wrong.
+    /// True in mode `lean` with f > 1. There a leader may lie while this node's clock is wrong.
     needs_other_clocks: bool,
     pub clocks: Clocks,
     /// When the state machine of this node wants a decree.

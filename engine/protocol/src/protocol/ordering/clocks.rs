@@ -2,11 +2,12 @@
 //!
 //! Nodes compare clocks by how far each is ahead of their own `now`, so a proposer needs no good clock.
 //!
-//! *Mode L.* One report can bind a value there, so acceptors look at their clocks for bound values, too. That
-//! must not block a recovery after all clocks were set back. So a node *keeps* a time that f+1 clocks
-//! showed: its clock goes on from there at half speed, until the wall clock has caught up. It keeps no time
-//! that only its own wall clock showed, so a clock that was ahead is right again as soon as it is repaired.
-//! It also keeps the time of its votes, which a correct leader took from f+1 clocks.
+//! *Mode `lean`.* One report can bind a value there, so acceptors look at their clocks for bound
+//! values, too. That must not block a recovery after all clocks were set back. So a node *keeps* a
+//! time that f+1 clocks showed: its clock goes on from there at half speed, until the wall clock
+//! has caught up. It keeps no time that only its own wall clock showed, so a clock that was ahead
+//! is right again as soon as it is repaired. It also keeps the time of its votes, which a correct
+//! leader took from f+1 clocks.
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub(crate) struct Clocks {
     heard_at: Time,
     /// `chosen` holds until then. A longer silence may be a jump of `now`, which no other clock made.
     chosen_until: Time,
-    /// Mode C: the last clock that was chosen, or since when none could be.
+    /// Mode `crash`: the last clock that was chosen, or since when none could be.
     settled: Result<Ahead, Option<Time>>,
 }
 
@@ -96,8 +97,9 @@ impl Clocks {
         self.own = Some(ahead(clock, now));
     }
 
-    /// Mode L, after [`set`](Self::set): this node holds a vote for this time. A vote may be 2·D ahead of
-    /// the kept time, so keeping more would let a lying leader push that time ahead step by step.
+    /// Mode `lean`, after [`set`](Self::set): this node holds a vote for this time. A vote may be
+    /// 2·D ahead of the kept time, so keeping more would let a lying leader push that time ahead
+    /// step by step.
     pub fn keep_vote(&mut self, voted: Timestamp, now: Time) {
         let time = voted - self.error_max * 2;
         if time > self.own(now) {
@@ -113,7 +115,8 @@ impl Clocks {
         (time > chosen + self.error_max * 2).then(|| Duration::from_nanos(time.0 - accepted.0))
     }
 
-    /// Mode L, after a restart: this node saw this time, so its clock was not more than D behind.
+    /// Mode `lean`, after a restart: this node saw this time, so its clock was not more than D
+    /// behind.
     pub fn restore(&mut self, seen: Timestamp) {
         self.least = seen - self.error_max;
     }
@@ -123,7 +126,8 @@ impl Clocks {
         self.wall_clock(now).max(self.kept.shows(now))
     }
 
-    /// Mode L: the kept time, or the time of f+1 clocks if that is later. The chosen time never exceeds it.
+    /// Mode `lean`: the kept time, or the time of f+1 clocks if that is later. The chosen time
+    /// never exceeds it.
     pub fn confirmed(&self, now: Time) -> Timestamp {
         self.kept.shows(now).max(at(now, self.reached))
     }
@@ -189,9 +193,9 @@ impl Clocks {
         }
     }
 
-    /// Mode C: of fewer than 2f+1 clocks, `chosen` may be a wrong one, and so may the earlier one that f+1
-    /// have reached. The node goes on with its last choice, within these two. After its start or a long
-    /// silence it has none, and gives the missing acceptors some time.
+    /// Mode `crash`: of fewer than 2f+1 clocks, `chosen` may be a wrong one, and so may the earlier
+    /// one that f+1 have reached. The node goes on with its last choice, within these two. After
+    /// its start or a long silence it has none, and gives the missing acceptors some time.
     fn settle(&mut self, chosen: Ahead, now: Time, patience: Duration) -> Option<Ahead> {
         let earliest = self.reached.min(chosen);
         let settled = match &mut self.settled {

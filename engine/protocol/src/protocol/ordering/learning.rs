@@ -290,8 +290,9 @@ impl Ordering {
         }
     }
 
-    /// A learner that executes nothing does not know whether the epoch ends. So it first waits until f+1 others (mode C: one)
-    /// signed the same checkpoint. One of them knows. Then it signs, too, without results (protocol.md section 5.4).
+    /// A learner that executes nothing does not know whether the epoch ends. So it first waits
+    /// until f+1 others (mode `crash`: one) signed the same checkpoint. One of them knows. Then it
+    /// signs, too, without results (protocol.md section 5.4).
     fn sign_without_results(&mut self, turn: &mut Turn<'_>) {
         let low = self.checkpoints.certified.low();
         let chains = &mut self.execution.chains;

@@ -87,7 +87,8 @@ pub(crate) struct Ordering {
     pub led: Option<Regency>,
     pub proposer: Option<Proposer>,
     pub acceptor: Option<Acceptor>,
-    /// Mode L: verified bodies that no role holds yet. The next leader change needs them again.
+    /// Mode `lean`: verified bodies that no role holds yet. The next leader change needs them
+    /// again.
     verified: BTreeMap<(Decree, Value), Batch>,
     senders: vouching::Senders,
     /// Proposals that came before the plan of their regency.
@@ -247,8 +248,8 @@ impl Ordering {
         learned().or_else(voted).or_else(proposed).or_else(verified)
     }
 
-    /// Mode L: keeps a body until its decree is certified, so that a leader change does not verify it
-    /// again. Keeps two windows of them at most.
+    /// Mode `lean`: keeps a body until its decree is certified, so that a leader change does not
+    /// verify it again. Keeps two windows of them at most.
     pub fn keep_verified(&mut self, decree: Decree, batch: &Batch, member: &Member) {
         let room = self.verified.len() as u64 <= 2 * member.window();
         if member.is_lean() && room && self.body(decree, batch.value()).is_none() {
@@ -320,7 +321,8 @@ impl Ordering {
         }
     }
 
-    /// Mode L: the time that a new leader must accept before it counts the report of this node.
+    /// Mode `lean`: the time that a new leader must accept before it counts the report of this
+    /// node.
     pub fn reported_time(&self, member: &Member) -> Option<Timestamp> {
         let acceptor = self.acceptor.as_ref().filter(|_| member.is_lean());
         acceptor?.latest_time()

@@ -159,8 +159,8 @@ impl Ordering {
         overdue
     }
 
-    /// Mode L: an acceptor lacks a proposal that the plan binds. It cannot vote in this regency without
-    /// it, even if all learners have acknowledged the decree.
+    /// Mode `lean`: an acceptor lacks a proposal that the plan binds. It cannot vote in this
+    /// regency without it, even if all learners have acknowledged the decree.
     pub fn on_ask_proposal(
         &self,
         from: NodeId,

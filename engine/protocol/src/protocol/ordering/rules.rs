@@ -6,10 +6,10 @@
 //! | votes count together | equal votes, [`Quorums::learn`] of them | S6: votes of different regencies |
 //! | reports make a voucher | [`voucher_rule`] | S3: one signer several times |
 //! | a voucher binds | [`select`] | S7: pairs of value and psn |
-//! | mode L: a decree is disputed | [`names_two_values`] | the report of a lying leader hides what was chosen |
+//! | mode `lean`: a decree is disputed | [`names_two_values`] | the report of a lying leader hides what was chosen |
 //! | a leader chooses a time | the (f+1)-th smallest clock | f wrong clocks decide it |
-//! | mode L: a node keeps a time when its clock is set back | only one that f+1 clocks reached | clocks that slip one after the other add up |
-//! | an acceptor looks at its clock | unless a value is bound; in mode L always | a recovery after clocks were set back |
+//! | mode `lean`: a node keeps a time when its clock is set back | only one that f+1 clocks reached | clocks that slip one after the other add up |
+//! | an acceptor looks at its clock | unless a value is bound; in mode `lean` always | a recovery after clocks were set back |
 //! | a leader holds back the time | f+1 learners say so | one of them deposes good leaders |
 //! | a node without its disk abstains | see [`crate::protocol::lost_disk`] | S12: until a window has passed |
 //!
@@ -98,14 +98,14 @@ pub trait Rules {
         select(quorums, reports, genuine)
     }
 
-    /// Mode L: whether these reports dispute what their leader proposed for a decree. Then its own report
-    /// must not be in the voucher.
+    /// Mode `lean`: whether these reports dispute what their leader proposed for a decree. Then its
+    /// own report must not be in the voucher.
     fn disputes(&self, reports: &[Option<Reported>]) -> bool {
         names_two_values(reports)
     }
 
-    /// Mode L: whether a report with this newest plan says anything in a voucher whose reports have
-    /// these.
+    /// Mode `lean`: whether a report with this newest plan says anything in a voucher whose reports
+    /// have these.
     fn is_newest(&self, plan: Regency, plans: &[Regency]) -> bool {
         plans.iter().all(|other| *other <= plan)
     }
@@ -121,14 +121,14 @@ pub trait Rules {
         clocks[clocks.len() - 1 - f]
     }
 
-    /// Mode L: which time a node keeps when its wall clock, which showed `own`, is set. `reached` is
-    /// the last result of [`reached_clock`](Self::reached_clock).
+    /// Mode `lean`: which time a node keeps when its wall clock, which showed `own`, is set.
+    /// `reached` is the last result of [`reached_clock`](Self::reached_clock).
     fn kept_clock(&self, own: u64, reached: u64) -> u64 {
         own.min(reached)
     }
 
-    /// Whether an acceptor looks at its clock before it votes. In mode F, f+1 correct acceptors did for what
-    /// is `bound`. In mode L perhaps none did.
+    /// Whether an acceptor looks at its clock before it votes. In mode `fab`, f+1 correct acceptors
+    /// did for what is `bound`. In mode `lean` perhaps none did.
     fn looks_at_clock(&self, model: FaultModel, bound: bool) -> bool {
         match model {
             FaultModel::Fab => !bound,

@@ -1,5 +1,5 @@
-//! Tentative execution, in modes L and F: a client has its answer after three message delays
-//! instead of four. The source is appendix B.1 of "Fast Byzantine Paxos".
+//! Tentative execution, in modes `lean` and `fab`: a client has its answer after three message
+//! delays instead of four. The source is appendix B.1 of "Fast Byzantine Paxos".
 //!
 //! ```text
 //! client ─► leader ─(Propose)─► acceptors ─(Tentative: a vote and replies)─────────► client

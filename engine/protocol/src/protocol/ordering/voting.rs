@@ -55,12 +55,12 @@ impl Ordering {
             && !auth.is_still_unverified(&proposal, turn);
         // If the plan binds this decree, f+1 correct acceptors voted for the value, and the first of them
         // verified its bundles. Others skip that check: one bad tag could block a recovery for ever
-        // (protocol.md section 3). Mode L always checks: fewer acceptors voted.
+        // (protocol.md section 3). Mode `lean` always checks: fewer acceptors voted.
         let lean = turn.member.is_lean();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
-        // In mode C the earlier vote of this node may have bound the leader. Perhaps no other acceptor can
-        // attest the value, so this one votes again without a check.
+        // In mode `crash` the earlier vote of this node may have bound the leader. Perhaps no other
+        // acceptor can attest the value, so this one votes again without a check.
         let voted = acceptor.and_then(|acceptor| acceptor.body(decree, vote.value));
         let bound = bound || turn.member.crash_only() && voted.is_some();
         let verifies = lean || (votes && !bound);
@@ -81,8 +81,9 @@ impl Ordering {
             if batch.value() != vote.value {
                 return Err(Refusal::WrongBody);
             }
-            // A learner executes what is decided, even if this node cannot verify it. In mode L a node
-            // vouches for each body that it holds, so it fetches the others (`vouching`).
+            // A learner executes what is decided, even if this node cannot verify it. In mode
+            // `lean` a node vouches for each body that it holds, so it fetches the others
+            // (`vouching`).
             if wanted && (!lean || authentic.is_ok()) {
                 self.keep_body(decree, batch.clone(), turn);
             }
@@ -129,7 +130,7 @@ impl Ordering {
         }
     }
 
-    /// Mode L: takes a proposal that waits for the plan, if this node may vote for it.
+    /// Mode `lean`: takes a proposal that waits for the plan, if this node may vote for it.
     pub fn take_verified(&mut self, vote: Vote, turn: &mut Turn<'_>) -> Option<Proposal> {
         let member = turn.member;
         if member.leads(vote.regency) {
@@ -165,8 +166,9 @@ impl Ordering {
         (!self.is_early(vote.decree, &proposal.batch, turn)).then_some(proposal)
     }
 
-    /// Mode L: adopts the plan of this regency, together with the votes for all that it binds. What
-    /// the acceptor voted for before is no longer needed: the plan binds what may have been chosen.
+    /// Mode `lean`: adopts the plan of this regency, together with the votes for all that it binds.
+    /// What the acceptor voted for before is no longer needed: the plan binds what may have been
+    /// chosen.
     pub fn adopt_endorsed(
         &mut self,
         endorsed: &Arc<EndorsedPlan>,

@@ -1,4 +1,5 @@
-//! Mode L: when a node takes the body of a reported, bound or decided value (lean.md, "Trusted clients").
+//! Mode `lean`: when a node takes the body of a reported, bound or decided value (lean.md, "Trusted
+//! clients").
 //!
 //! A trusted client can make a bundle with a bad signature and good tags for some nodes. Correct nodes then
 //! differ on whether it is authentic. They must not differ on whether its value counts.
@@ -25,7 +26,7 @@ use crate::types::{Decree, NodeId, NodeSet, Value};
 pub(super) type Senders = BTreeMap<(Decree, Value), NodeSet>;
 
 impl Ordering {
-    /// Parses the body of a value that this node needs. In mode L it must be authentic.
+    /// Parses the body of a value that this node needs. In mode `lean` it must be authentic.
     pub fn take_body(
         &mut self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! Mode L with f = 1: which of two disputed values did the leader propose?
+//! Mode `lean` with f = 1: which of two disputed values did the leader propose?
 //!
 //! Two acceptors report different values for one decree, and the third one reports none. Either their
 //! leader proposed both, and no value was chosen. Or one of the two acceptors lies, and the value of the

@@ -1,4 +1,4 @@
-//! Mode L: acceptors agree on what a new leader is bound to before they vote in its regency
+//! Mode `lean`: acceptors agree on what a new leader is bound to before they vote in its regency
 //! (engine/docs/lean.md).
 //!
 //! ```text

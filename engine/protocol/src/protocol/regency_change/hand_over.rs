@@ -24,7 +24,7 @@
 //! Each vote follows the `HandOver` on the same link, so those who amplify it know why the regency
 //! begins.
 //!
-//! In mode C there are no votes. The node that shall lead enters its regency at once.
+//! In mode `crash` there are no votes. The node that shall lead enters its regency at once.
 
 use std::time::Duration;
 

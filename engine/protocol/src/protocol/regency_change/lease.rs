@@ -1,5 +1,5 @@
-//! Mode C, an option: while the leader holds a lease, it alone answers reads of the newest state
-//! (protocol.md section 12).
+//! Mode `crash`, an option: while the leader holds a lease, it alone answers reads of the newest
+//! state (protocol.md section 12).
 //!
 //! | event | rule |
 //! |---|---|

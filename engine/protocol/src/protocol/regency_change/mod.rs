@@ -20,8 +20,8 @@
 //! | [`waiting_requests`], `retries` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
 //! | [`voucher`] | what reports prove, and the plan that follows from them |
-//! | `disputes`, `verdicts` | mode L: which of two reported values the leader proposed |
-//! | `endorsements` | mode L: how acceptors agree on that plan |
+//! | `disputes`, `verdicts` | mode `lean`: which of two reported values the leader proposed |
+//! | `endorsements` | mode `lean`: how acceptors agree on that plan |
 //! | [`new_leader`], `leading` | how a new leader collects reports and bodies, and begins to propose |
 
 mod disputes;
@@ -67,7 +67,7 @@ use crate::types::{NodeId, Regency, Time, earlier};
 
 pub(crate) struct RegencyChange {
     pub stage: Stage,
-    /// The proof of the current regency. Empty in regency 0 and in mode C.
+    /// The proof of the current regency. Empty in regency 0 and in mode `crash`.
     pub proof: ProofOfLeadership,
     /// This node's report for the regency, once it is stored.
     pub report: Option<Box<Signed<Report>>>,
@@ -319,7 +319,8 @@ impl RegencyChange {
         Ok(())
     }
 
-    /// The plan of this regency follows from its voucher. In mode L, others must endorse it first.
+    /// The plan of this regency follows from its voucher. In mode `lean`, others must endorse it
+    /// first.
     pub(super) fn adopt(&mut self, plan: Plan, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         if turn.member.is_lean() {
             self.endorse(plan.bound(ordering.regency), ordering, turn);

@@ -44,7 +44,7 @@ pub struct Gathering {
     pub resend: Resend,
     /// Ascending by acceptor. They are a voucher once there is a plan.
     reports: Vec<CheckedReport>,
-    /// Mode L: what referees must settle before there is a plan.
+    /// Mode `lean`: what referees must settle before there is a plan.
     pub dispute: Option<Dispute>,
     plan: Option<Plan>,
     /// What referees said of the voucher.
@@ -91,8 +91,8 @@ impl Gathering {
         self.reports.insert(place, report);
     }
 
-    /// Mode L: a report counts only once the leader holds the bodies of all values that it names above
-    /// `low`. So a liar that names a value which no client asked for holds up nobody.
+    /// Mode `lean`: a report counts only once the leader holds the bodies of all values that it
+    /// names above `low`. So a liar that names a value which no client asked for holds up nobody.
     pub fn needs_bodies(&mut self, low: Decree) {
         for report in &self.reports {
             for named in report.values(low) {
@@ -218,7 +218,7 @@ mod tests {
 
     const R: Regency = Regency(1);
 
-    /// Mode C with f = 1: two reports make a voucher, and one vote binds.
+    /// Mode `crash` with f = 1: two reports make a voucher, and one vote binds.
     fn configuration() -> Configuration {
         cluster(FaultModel::Crash, 1, Admission::Link, Limits::default())
     }

@@ -12,7 +12,8 @@
 //! quiet hour gets a full T. Nodes compare regencies, never leaders, whose numbers wrap (section 6,
 //! L5). f liars that vote for huge regencies are never enough to follow.
 //!
-//! Mode C has no votes: a proposer that suspects takes the next regency of its own (section 2).
+//! Mode `crash` has no votes: a proposer that suspects takes the next regency of its own (section
+//! 2).
 
 use std::time::Duration;
 
@@ -150,7 +151,7 @@ pub struct RegencyVoteTally {
 }
 
 impl RegencyVotes {
-    /// Panics in mode C, which has no votes.
+    /// Panics in mode `crash`, which has no votes.
     pub fn new(quorums: &Quorums, nodes: usize) -> RegencyVotes {
         let leadership = quorums.leadership;
         RegencyVotes {

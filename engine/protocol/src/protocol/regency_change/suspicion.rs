@@ -44,7 +44,7 @@ use crate::types::{Decree, NodeId, Regency, Time, earlier};
 pub(crate) struct Suspicion {
     pub pacemaker: Pacemaker,
     pub waiting: WaitingRequests,
-    /// The votes of all proposers. None in mode C.
+    /// The votes of all proposers. None in mode `crash`.
     votes: Option<RegencyVotes>,
     /// The highest regency for which it voted. The vote may not be durable yet.
     voted: Regency,
@@ -335,7 +335,7 @@ impl RegencyChange {
         suspicion.map_or(Decree::NONE, |suspicion| suspicion.common)
     }
 
-    /// Votes for the next regency. In mode C it enters one of its own instead.
+    /// Votes for the next regency. In mode `crash` it enters one of its own instead.
     pub fn suspect(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         let Some(suspicion) = &mut self.suspicion else {
             return;

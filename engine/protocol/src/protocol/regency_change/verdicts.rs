@@ -1,4 +1,4 @@
-//! Mode L with f = 1: which decrees of a voucher are disputed, and what their referees say.
+//! Mode `lean` with f = 1: which decrees of a voucher are disputed, and what their referees say.
 //! [`super::disputes`] has the messages.
 
 use std::collections::BTreeMap;

@@ -50,13 +50,14 @@ pub(crate) struct Restart {
 
 #[derive(Debug, Default)]
 pub struct RestartActions {
-    /// It leads its regency and lost what it proposed in it, or is in mode C. Or it rejoined and has
-    /// not voted for the next regency yet.
+    /// It leads its regency and lost what it proposed in it, or is in mode `crash`. Or it rejoined
+    /// and has not voted for the next regency yet.
     steps_back: bool,
     /// The snapshot above which it executed again.
     base: Decree,
     /// Checkpoints that it executed or installed, but has not signed yet.
     unsigned: VecDeque<Checkpoint>,
-    /// Mode L, as leader: what followed from its voucher. It cannot know whether it endorsed that.
+    /// Mode `lean`, as leader: what followed from its voucher. It cannot know whether it endorsed
+    /// that.
     endorses: Option<BoundPlan>,
 }

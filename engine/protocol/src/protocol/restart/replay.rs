@@ -92,9 +92,10 @@ pub(crate) struct JournalReplay {
     pub(super) votes: BTreeMap<Decree, Proposal>,
     /// The highest decree for which it voted, also if that vote is no longer needed.
     pub(super) highest_vote: Decree,
-    /// Mode L: the newest plan that the acceptor adopted.
+    /// Mode `lean`: the newest plan that the acceptor adopted.
     pub(super) plan: Option<Box<EndorsedPlan>>,
-    /// Mode L: votes for what the next plan binds. They were not sent before the plan was stored.
+    /// Mode `lean`: votes for what the next plan binds. They were not sent before the plan was
+    /// stored.
     unplanned: BTreeMap<Decree, Proposal>,
     pub(super) regency_vote: Option<Signed<RegencyVote>>,
     pub(super) low: Option<Certificate>,

@@ -6,7 +6,7 @@
 //! | proposer | its vote for a regency | it retransmits the vote until the regency is entered |
 //! | leader that still gathered | `Lead(r)` without a voucher | it begins to gather again |
 //! | any other leader | | it may have proposed what it forgot. So it proposes nothing in r, votes for r + 1, and hands over |
-//! | leader in mode C | | it takes a new regency |
+//! | leader in mode `crash` | | it takes a new regency |
 //! | learner | the log, which the host executes again while the node reads it | it counts its node's votes, and sends its newest checkpoint again |
 //! | all | the newest certified checkpoint | |
 //!
@@ -243,7 +243,7 @@ impl SubProtocols {
         let open = ordering.regency == Regency(0) || member.crash_only();
         if let Some(acceptor) = &mut ordering.acceptor {
             let votes = std::mem::take(&mut replay.votes).into_values();
-            // In mode L, a voucher is not enough: others must endorse the plan.
+            // In mode `lean`, a voucher is not enough: others must endorse the plan.
             let plan = plan.filter(|_| !member.is_lean());
             *acceptor = Acceptor::restore(
                 member.window(),

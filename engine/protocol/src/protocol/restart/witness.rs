@@ -9,9 +9,9 @@
 //! | every node | shows in its `Status` up to where it voted, and whether it has just restarted |
 //! | learner | answers with `SeenVotes` if the node has restarted, or shows less than the learner saw |
 //! | restarted node | promises nothing until the learners have answered (`Inquiry`) |
-//! | node of which f+1 learners (mode C: one) saw a later vote | has lost its disk, and behaves as such |
+//! | node of which f+1 learners (mode `crash`: one) saw a later vote | has lost its disk, and behaves as such |
 //!
-//! *No liar switches off a healthy node.* f liars are too few in mode F. The node compares each
+//! *No liar switches off a healthy node.* f liars are too few in mode `fab`. The node compares each
 //! answer with what it knows at that time. It stores each vote before it sends it, so a sound disk
 //! always knows as much as the others saw. Votes from before an earlier loss of the disk do not
 //! matter: the node returned above them.

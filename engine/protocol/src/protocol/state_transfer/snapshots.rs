@@ -236,8 +236,9 @@ impl Snapshots {
         Ok(())
     }
 
-    /// The learners whose word proves a snapshot without a certificate, and how many of them may lie. In mode C
-    /// these are all. Before the first snapshot of an epoch, they are those that brought the state along.
+    /// The learners whose word proves a snapshot without a certificate, and how many of them may
+    /// lie. In mode `crash` these are all. Before the first snapshot of an epoch, they are those
+    /// that brought the state along.
     fn trusted(&self, decree: Decree, configuration: &Configuration) -> (NodeSet, usize) {
         let first_decrees = configuration.base().plus(3 * configuration.limits().window);
         if configuration.model() == FaultModel::Crash {

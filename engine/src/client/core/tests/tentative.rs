@@ -3,7 +3,7 @@
 use super::*;
 use crate::types::Value;
 
-/// A client in mode L that has sent a call, and the number of that.
+/// A client in mode `lean` that has sent a call, and the number of that.
 fn calling() -> (TestClient, u64) {
     let mut client = TestClient::with(FaultModel::Lean, Admission::Signed, |_| {});
     client.open_session();

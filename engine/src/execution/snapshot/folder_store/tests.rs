@@ -65,7 +65,7 @@ fn sealed_and_incomplete_snapshots_are_found_after_a_restart() {
     assert!(second.source(Decree(16)).is_err());
 }
 
-/// Mode C, whose certificates need no keys, with f = 1 and S = 4.
+/// Mode `crash`, whose certificates need no keys, with f = 1 and S = 4.
 pub(crate) fn configuration() -> Configuration {
     let limits = Limits {
         window: 8,
@@ -210,7 +210,8 @@ fn a_snapshot_with_one_damaged_byte_is_not_used() {
         for at in 0..usize::try_from(size.expect("a file in memory")).expect("small") {
             let copy = folder.copy();
             copy.damage(&name, |bytes| bytes[at] ^= 1);
-            // A damaged learner id may be a valid one in mode C. The state must still be the same.
+            // A damaged learner id may be a valid one in mode `crash`. The state must still be the
+            // same.
             let found = found(&copy, &configuration);
             assert!(
                 found.is_none() || (name.ends_with("certificate") && found == Some(state)),

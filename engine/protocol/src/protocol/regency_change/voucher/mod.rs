@@ -9,8 +9,8 @@
 //!
 //! A plan depends on the voucher's bytes and the configuration alone, so each acceptor computes the
 //! leader's plan for itself (protocol.md section 3). A report promises for all decrees at once, so
-//! one signature per acceptor covers the whole window. Mode C signs and shows nothing: acceptors
-//! trust the leader's plan (section 2).
+//! one signature per acceptor covers the whole window. Mode `crash` signs and shows nothing:
+//! acceptors trust the leader's plan (section 2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,7 +113,7 @@ impl CheckedReport {
         self.0.content.low.as_ref()
     }
 
-    /// The regency of the newest plan that the acceptor adopted. Only mode L has such plans.
+    /// The regency of the newest plan that the acceptor adopted. Only mode `lean` has such plans.
     fn plan_regency(&self) -> Regency {
         let plan = self.0.content.plan.as_ref();
         plan.map_or(Regency(0), |plan| plan.plan.regency)
@@ -266,8 +266,8 @@ impl ProofVerifier {
         Ok(CheckedReport(report))
     }
 
-    /// Mode L: the acceptor adopted an endorsed plan, voted for all that it binds, and all its votes are
-    /// of the same regency.
+    /// Mode `lean`: the acceptor adopted an endorsed plan, voted for all that it binds, and all its
+    /// votes are of the same regency.
     fn check_plan(&self, report: &Report, base: Decree) -> Result<(), Refusal> {
         let votes = &report.votes;
         let regency = match &report.plan {
@@ -297,7 +297,7 @@ impl ProofVerifier {
         valid.then_some(()).ok_or(Refusal::BadReport)
     }
 
-    /// Mode L: verifies an acceptor's endorsement.
+    /// Mode `lean`: verifies an acceptor's endorsement.
     pub fn endorsement(&self, signed: &Signed<Endorsement>) -> Result<(), Refusal> {
         let key = key_of(&self.acceptors, signed.signer)?;
         self.checked.count(|checked| checked.vouchers += 1);
@@ -305,7 +305,7 @@ impl ProofVerifier {
         valid.map_err(|_| Refusal::BadSignature)
     }
 
-    /// Mode L: verifies that f+1 acceptors endorsed a plan.
+    /// Mode `lean`: verifies that f+1 acceptors endorsed a plan.
     pub fn endorsed(&self, endorsed: &EndorsedPlan) -> Result<(), Refusal> {
         let EndorsedPlan { plan, endorsements } = endorsed;
         let content = Endorsement {
@@ -326,8 +326,9 @@ impl ProofVerifier {
         })
     }
 
-    /// Mode L: the leader whose proposals these reports dispute, if its own report is among them. It lies,
-    /// or a reporter does. They make no voucher: its report could hide which value was chosen.
+    /// Mode `lean`: the leader whose proposals these reports dispute, if its own report is among
+    /// them. It lies, or a reporter does. They make no voucher: its report could hide which value
+    /// was chosen.
     pub fn disputed_leader(&self, rules: &dyn Rules, reports: &[CheckedReport]) -> Option<NodeId> {
         self.quorums.endorse?;
         let leader = self.leaders.of(plans(reports).into_iter().max()?);

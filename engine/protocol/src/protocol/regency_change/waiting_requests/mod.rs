@@ -10,8 +10,8 @@
 //! | the clocks go back below the least time of a kept bundle | its requests are forgotten, until the client sends them with an earlier one |
 //! | a client is neither in the list nor among those revoked last | its requests are forgotten |
 //!
-//! Only signed requests count (in mode C all do), so that no client can depose leaders with junk.
-//! They must be executable: an Open, or an operation in a session that may be open by now.
+//! Only signed requests count (in mode `crash` all do), so that no client can depose leaders with
+//! junk. They must be executable: an Open, or an operation in a session that may be open by now.
 //!
 //! Bounded: [`TRACKED_MAX`] requests and [`CLIENT_BYTES_MAX`] bytes of each client, and a number of
 //! bytes in all. Other requests are served, but not tracked.
