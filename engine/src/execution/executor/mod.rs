@@ -1,8 +1,8 @@
 //! Execution: applies decided batches to the state machine, in decree order, each request once.
 //!
 //! ```text
-//! deliver(d, batch) → Executor::execute → per request: session table → StateMachine::execute → reply
-//!                                       → Replies (one entry per request, in order), results digest
+//! deliver(d, batch) → Executor::execute → per request: session table → state machine → reply
+//!                                       → Replies (one per request, in order), results digest
 //! ```
 //!
 //! The ordered batches alone determine all results, so all learners compute the same replies and

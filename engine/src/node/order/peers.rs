@@ -3,7 +3,7 @@
 //! ```text
 //! TAG | 0 | a question or an inquiry
 //! TAG | 1 | its answer
-//! TAG | 2 | a bulletin | the nodes that its sender misses, a bit for each; both in postcard's format
+//! TAG | 2 | a bulletin | a bitmap of the nodes that its sender misses; both in postcard's format
 //! TAG | 3 | a notice of the gate, which `host/gating.rs` takes
 //! ```
 //!

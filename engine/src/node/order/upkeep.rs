@@ -67,7 +67,7 @@ impl Upkeep {
         .await;
     }
 
-    /// Whoever makes `condition` true must wake the thread.
+    /// Waits for a condition. The code that makes it true must wake the upkeep's thread.
     pub async fn until(&self, condition: impl Fn() -> bool) {
         poll_fn(|_| {
             if condition() {
