@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is down, stuck, or has not been ready for long."
+          summary: "{{ $labels.instance }} is down, stuck, or has stayed unready."
           runbook: docs/runbook.md#node-down
       - alert: TwostepNoQuorum
         # It takes f+1 nodes to say that the cluster orders, because f may lie.
@@ -17,7 +17,7 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "The cluster does not order."
+          summary: "The cluster has no quorum, and accepts no writes."
           runbook: docs/runbook.md#more-than-f-nodes-down
       - alert: TwostepDiskFull
         expr: twostep_journal_low_space == 1 or twostep_journal_writable == 0 or twostep_order_writable == 0
@@ -39,13 +39,13 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no operations, because too few disks have space."
+          summary: "{{ $labels.instance }} accepts no appends, because too few disks have free space."
           runbook: docs/runbook.md#all-disks-fill
       - alert: TwostepWastefulClient
         expr: twostep_rationed_clients > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} rations a client whose requests fill the order and execute nothing."
+          summary: "{{ $labels.instance }} throttles a client whose requests fill the order and execute nothing."
           runbook: docs/runbook.md#wasteful-client
       - alert: TwostepDiskLost
         # A node may rejoin between two scrapes. If no old journal explains that, it had lost its disk.
@@ -68,7 +68,7 @@ groups:
         for: 15s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lacks a part of the order, or has found damage."
+          summary: "{{ $labels.instance }} is missing decrees, or has found corruption."
           runbook: docs/runbook.md#too-few-copies
       - alert: TwostepOldCopy
         expr: >-
@@ -77,7 +77,7 @@ groups:
           and ignoring (event) twostep_disk_events_total{event="old_journal"} > 0)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} started from an old copy of its folder."
+          summary: "{{ $labels.instance }} started from an old copy of its directory."
           runbook: docs/runbook.md#restored-from-a-vm-snapshot
       - alert: TwostepDiverged
         expr: max_over_time(twostep_diverged[15m]) == 1
@@ -108,21 +108,21 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.peer }} runs, but {{ $labels.instance }} does not hear it."
+          summary: "Node {{ $labels.peer }} is running, but {{ $labels.instance }} receives nothing from it."
           runbook: docs/runbook.md#split-network
       - alert: TwostepOverload
         expr: rate(twostep_refusals_total{reason="full"}[2m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The leader {{ $labels.instance }} answers clients with busy."
+          summary: "The leader {{ $labels.instance }} has a full queue, so clients must retry."
           runbook: docs/runbook.md#overload
       - alert: TwostepConsumerBehind
         # The median, because a node may lag or lie.
         expr: quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A named consumer needs half of consumer_hold or more, or is overrun."
+          summary: "A named consumer has used at least half of consumer_hold, or has already missed operations."
           runbook: docs/runbook.md#consumer-behind
       - alert: TwostepConsumerDiverged
         expr: quantile by (job) (0.5, twostep_consumers_diverged) > 0
@@ -136,28 +136,28 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          summary: "Work on `{{ $labels.work }}` has stalled at {{ $labels.instance }}."
           runbook: docs/runbook.md#order-stalled
       - alert: TwostepChainStalled
         expr: twostep_stalled_seconds{work="blocks"} > 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "An ABCI block is due at {{ $labels.instance }}, and none comes."
+          summary: "An ABCI block is due at {{ $labels.instance }}, but the chain creates none."
           runbook: docs/runbook.md#the-chain-stands-still
       - alert: TwostepSnapshotsStalled
         expr: twostep_stalled_seconds{work=~"snapshot_.*"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          summary: "Work on `{{ $labels.work }}` has stalled at {{ $labels.instance }}."
           runbook: docs/runbook.md#snapshots-stalled
       - alert: TwostepUpkeepStalled
         expr: twostep_stalled_seconds{work=~"repair|retention|scrub"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          summary: "Work on `{{ $labels.work }}` has stalled at {{ $labels.instance }}."
           runbook: docs/runbook.md#upkeep-stalled
       - alert: TwostepGatewayLacksLink
         # The nodes also speak for gateways that nobody scrapes. Their median counts, because one may lie.
@@ -165,5 +165,5 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A gateway has no link to a node."
+          summary: "A gateway cannot reach one of the nodes."
           runbook: docs/runbook.md#gateway-lacks-a-link
