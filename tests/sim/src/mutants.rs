@@ -15,7 +15,7 @@
 //! | `votes-forgotten` | a restarted node forgets its votes | restarts, and a leader that is cut off |
 //! | `syncs-ignored` | a sync reports success and does nothing | power failures |
 //! | `tentative-of-f+1` | a client believes tentative replies of f+1 nodes | in mode `lean`, a second leader that equivocates |
-//! | `lowest-floor` | the next read needs only the lowest decree of the equal answers to this one | a learner that says that its answers are from old states |
+//! | `lowest-floor` | the next read needs only the lowest decree of the equal answers to this one | a learner that says that its answers are from old states, and two that lag |
 //! | `highest-floor` | it needs the highest, also one that nobody else has reached | a learner that tells wrong decrees |
 //! | `frontier-without-disk` | a node that lost its disk tells clients a frontier | in mode `crash`, a node that gets no messages |
 //!
@@ -55,6 +55,8 @@ pub struct Mutant {
     byzantine: Option<(NodeId, &'static [&'static str])>,
     /// Cuts the first leader off for a while, so that the second one leads.
     cut_leader: bool,
+    /// Makes two correct learners lag for a while, so that they give equal answers from an old state.
+    starve_learners: bool,
     disks: DiskFaults,
     model: Option<FaultModel>,
     /// Whether the cluster executes tentatively, on links that favour those answers.
@@ -143,6 +145,7 @@ pub const MUTANTS: [Mutant; 14] = [
     },
     Mutant {
         gullible: Gullible::LowestFloor,
+        starve_learners: true,
         reads: true,
         ..mutant(
             "lowest-floor",
@@ -175,6 +178,7 @@ const fn mutant(
         forgets: |_| false,
         byzantine,
         cut_leader: false,
+        starve_learners: false,
         disks: DiskFaults::None,
         model: None,
         tentative: false,
@@ -232,6 +236,11 @@ impl Mutant {
         scenario.faults.retain(|fault| !fails(fault));
         if self.cut_leader {
             scenario.faults.push(cut_leader(&scenario, seed));
+        }
+        if self.starve_learners {
+            let cuts =
+                [1, 2, 3, 4, 5].map(|sixth| starve_learners(&scenario, sixth * OPERATIONS_MIN / 6));
+            scenario.faults.extend(cuts);
         }
         scenario.faults.extend(self.disks.faults(&scenario, seed));
         scenario.faults.sort_by_key(|fault| fault.at);
@@ -333,6 +342,20 @@ fn cut_leader(scenario: &Scenario, seed: u64) -> Fault {
             from: first,
             to: everyone.minus(first),
             lasting: Duration::max(scenario.tuning.t0, scenario.clients.retry) * 8,
+        },
+    }
+}
+
+/// Two learners still hear the first leader and vote, but receive too few votes to decide.
+fn starve_learners(scenario: &Scenario, at: u64) -> Fault {
+    let everyone: NodeSet = (0..scenario.roles().len()).map(node_id).collect();
+    let starved: NodeSet = (2..4).map(node_id).collect();
+    Fault {
+        at,
+        what: FaultKind::Cut {
+            from: everyone.minus(starved).minus(NodeSet::one(FIRST)),
+            to: starved,
+            lasting: scenario.tuning.t0 * 8,
         },
     }
 }
