@@ -12,17 +12,17 @@ from support import HERE, eventually, free_port, get
 
 class Page(unittest.TestCase):
     def setUp(self):
-        self.dir, self.port = self.enterContext(tempfile.TemporaryDirectory()), free_port()
+        self.dir, self.port = self.enterContext(tempfile.TemporaryDirectory()), free_port() + 1
         command = f"twostep dev --order --dir {self.dir} --port {self.port}"
         server = self.enterContext(subprocess.Popen(command.split(), stdout=subprocess.DEVNULL))
         self.addCleanup(server.terminate)
-        eventually("it serves its page", lambda: get(self.port + 1, "/")[0] == 200)
+        eventually("it serves its page", lambda: get(self.port - 1, "/")[0] == 200)
 
     def view(self):
-        return json.loads(get(self.port + 1, "/view")[1])
+        return json.loads(get(self.port - 1, "/view")[1])
 
     def test_in_a_browser(self):
-        urls = [f"http://127.0.0.1:{port}" for port in (self.port + 1, self.port)]
+        urls = [f"http://127.0.0.1:{port}" for port in (self.port - 1, self.port)]
         subprocess.run(["node", HERE / "order_page.js", shutil.which("chromium"), *urls], check=True, timeout=180)
 
     def test_it_lists_the_producers_of_other_clients(self):

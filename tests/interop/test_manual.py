@@ -94,7 +94,7 @@ STARTS = {
 }
 # An earlier manual prints its own number here.
 NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [23]")
-PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26657, 26658, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
+PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26656, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
 def is_excused(block):

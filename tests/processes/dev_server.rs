@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
+use std::sync::Mutex;
 use std::thread;
 
 use rustix::process::Signal;
@@ -15,6 +16,9 @@ use crate::order_http::{append, request};
 use crate::support::{
     PATIENCE, base_port, end_of, eventually, in_folder, nothing_is_left, processes_of, run, twostep,
 };
+
+/// While the nodes of one server are down, a new server could select their ports.
+static NODE_PORTS: Mutex<()> = Mutex::new(());
 
 /// Returns once the server has printed `READY`.
 fn start(mut command: Command) -> Process {
@@ -35,7 +39,7 @@ fn stop(mut server: Process) {
 /// The operations that the page shows.
 fn shown(port: u16) -> Value {
     eventually("the page has a view", || {
-        let (status, body) = request(port + 1, "GET /view", "host: 127.0.0.1:1\r\n", b"")?;
+        let (status, body) = request(port - 1, "GET /view", "host: 127.0.0.1:1\r\n", b"")?;
         assert_eq!(status, 200, "{body}");
         let view: Value = serde_json::from_str(&body).unwrap();
         let operations = view["operations"].as_array()?.iter();
@@ -45,7 +49,8 @@ fn shown(port: u16) -> Value {
 
 #[test]
 fn the_order_survives_a_stop_and_a_kill() {
-    let (home, port) = (tempfile::tempdir().unwrap(), base_port(2));
+    let _ports = NODE_PORTS.lock();
+    let (home, port) = (tempfile::tempdir().unwrap(), base_port(2) + 1);
     let serve = |port: u16| {
         let mut command = twostep(&format!("dev --order --for 120s --port {port} --dir"));
         command.arg(home.path().join("my log"));
@@ -54,7 +59,7 @@ fn the_order_survives_a_stop_and_a_kill() {
     let server = start(serve(port));
     assert_eq!(shown(port), json!([]));
     assert_eq!(append(port, "1", b"tea")["reply_base64"], "");
-    let foreign = request(port + 1, "GET /view", "host: shop.example\r\n", b"");
+    let foreign = request(port - 1, "GET /view", "host: shop.example\r\n", b"");
     assert_eq!(foreign.unwrap().0, 400);
     run(serve(0)).refused("another `twostep dev` uses this directory");
     stop(server);
@@ -68,12 +73,26 @@ fn the_order_survives_a_stop_and_a_kill() {
         processes_of(home.path()).is_empty().then_some(())
     });
 
-    let port = base_port(2);
+    let port = base_port(2) + 1;
     let server = start(serve(port));
     assert_eq!(shown(port), json!(["milk", "tea"]));
     append(port, "3", b"\xff");
     assert_eq!(shown_after(port, 3), json!([r"\xff", "milk", "tea"]));
     stop(server);
+
+    let (log, node) = (
+        home.path().join("my log"),
+        home.path().join("my log/node-2"),
+    );
+    let last_output = || {
+        let mut command = twostep("dev --order --for 1s --port 0 --dir");
+        command.arg(&log);
+        run(command).ok().stdout.clone()
+    };
+    fs::write(node.join("identity"), "corrupt").unwrap();
+    assert!(last_output().contains("node 2 exited, see node-2/log"));
+    fs::remove_dir_all(node).unwrap();
+    assert!(last_output().contains("3 of 4 nodes run"));
 }
 
 fn shown_after(port: u16, count: usize) -> Value {
@@ -84,7 +103,8 @@ fn shown_after(port: u16, count: usize) -> Value {
 
 #[test]
 fn keys_kill_and_restart_nodes_and_nothing_scrolls() {
-    let port = base_port(2);
+    let _ports = NODE_PORTS.lock();
+    let port = base_port(2) + 1;
     let (child, mut terminal, folder) =
         in_terminal(&format!("dev --order --no-browser --for 90s --port {port}"));
     let mut output = BufReader::new(terminal.try_clone().unwrap());

@@ -25,7 +25,7 @@ Then append to their log (the order) and follow it. DIR is the client directory 
 
 pub fn arranged(command: Command) -> Command {
     let mut listed = String::new();
-    if command.find_subcommand("dev").is_some() {
+    if cfg!(all(feature = "lab", feature = "order", feature = "ops")) {
         listed.push_str(QUICK_START);
     }
     for (heading, names) in GROUPS {

@@ -96,7 +96,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "TIME=CHANGE", value_parser = reconfigure_at)]
     reconfigure_at: Vec<(Duration, NodeChange)>,
     /// The address of the live page. Anyone who can reach it can kill nodes [default: a free port on
-    /// 127.0.0.1; with --order, the port after --port]
+    /// 127.0.0.1; with --order, --port minus 1]
     #[cfg(feature = "ops")]
     #[arg(long, value_name = "ADDR")]
     page: Option<std::net::SocketAddr>,
@@ -215,7 +215,7 @@ fn load_test(args: &DevArgs) -> Result<ExitCode> {
     };
     let ready_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     #[cfg(feature = "order")]
-    let gateway = gateway::Gateway::start(&cluster.client(2), ([127, 0, 0, 1], 0).into())?;
+    let gateway = gateway::Gateway::start(&cluster.client(2), ([127, 0, 0, 1], 0).into(), &[])?;
     let ready_at = Instant::now();
     screen.line(&format!(
         "READY after {ready_ms} ms: the cluster orders and executes"

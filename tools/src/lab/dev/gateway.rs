@@ -23,11 +23,11 @@ pub struct Gateway {
 
 impl Gateway {
     /// Serves the client in `folder`.
-    pub fn start(folder: &Path, address: SocketAddr) -> Result<Gateway> {
+    pub fn start(folder: &Path, address: SocketAddr, flags: &[&str]) -> Result<Gateway> {
         let (output, writer) = std::io::pipe()?;
         let process = {
             let mut command = own_command()?;
-            command.args(["gateway", "--exit-with-parent", "--require-cluster"]);
+            command.args(["gateway", "--exit-with-parent"]).args(flags);
             command.args(["--http", &address.to_string(), "--cluster"]);
             log_to(command.arg(folder), &folder.join(LOG_FILE))?;
             spawn(command.stdin(Stdio::piped()).stdout(writer), "the gateway")?

@@ -51,7 +51,7 @@ pub fn run(args: &DevArgs) -> Result<()> {
         return Ok(());
     }
     let viewer = Viewer::connect(&directory)?;
-    let gateway = Gateway::start(&directory.client(), gateway_address)?;
+    let gateway = Gateway::start(&directory.client(), gateway_address, &["--require-cluster"])?;
     let (url, buttons) = page::serve(page_address, directory.path(), routes(viewer))?;
 
     let screen = Screen::open(true);
@@ -116,12 +116,10 @@ impl Server {
     }
 }
 
-/// The next port, so that an open page still works after a restart. Port 0 selects a free one.
+/// A fixed port, so that an open page still works after a restart. It is the one below the gateway's,
+/// because the one above 26657 is the default of ABCI applications. Port 0 selects a free one.
 fn page_beside(gateway: SocketAddr) -> SocketAddr {
-    match gateway.port() {
-        0 => gateway,
-        port => SocketAddr::new(gateway.ip(), port.wrapping_add(1)),
-    }
+    SocketAddr::new(gateway.ip(), gateway.port().saturating_sub(1))
 }
 
 /// Reports a port that is in use before anything is created.

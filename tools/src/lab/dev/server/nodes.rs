@@ -17,14 +17,23 @@ use crate::lab::process::LocalNode;
 
 /// A node replays its journal before it answers.
 const READY_WITHIN: Duration = Duration::from_secs(120);
+/// After this time, the server no longer waits for a last node that does not take part.
+const ALL_READY_WITHIN: Duration = Duration::from_secs(10);
 const STOP_WITHIN: Duration = Duration::from_secs(8);
 
-pub struct Nodes(Vec<LocalNode>);
+pub struct Nodes {
+    all: Vec<LocalNode>,
+    /// The last node that exited although no key had killed it.
+    exited: Option<NodeId>,
+}
 
 impl Nodes {
     pub fn start(directories: Vec<(u16, PathBuf)>) -> Result<Nodes> {
         let node = |(number, path)| LocalNode::new(NodeId(number), String::new(), path);
-        let mut nodes = Nodes(directories.into_iter().map(node).collect());
+        let mut nodes = Nodes {
+            all: directories.into_iter().map(node).collect(),
+            exited: None,
+        };
         nodes.restart()?;
         Ok(nodes)
     }
@@ -41,14 +50,15 @@ impl Nodes {
             }
             let statuses = self.statuses();
             let ordering = statuses.iter().filter(|status| status.orders).count();
-            if ordering > 0 && ordering + self.down().len() == self.0.len() {
+            let may_lack = !self.down().is_empty() || began.elapsed() > ALL_READY_WITHIN;
+            if ordering > 0 && ordering + usize::from(may_lack) >= self.all.len() {
                 break;
             }
             ensure!(
                 began.elapsed() < READY_WITHIN,
                 "the cluster is not ready after {} s: {}",
                 READY_WITHIN.as_secs(),
-                Overview::of(&Vec::from_iter(&statuses), self.0.len()).headline
+                Overview::of(&Vec::from_iter(&statuses), self.all.len()).headline
             );
             thread::sleep(Duration::from_millis(20));
         }
@@ -58,15 +68,21 @@ impl Nodes {
     /// One line that changes only when a node or the leader does.
     pub fn summary(&mut self) -> Result<String> {
         self.reap()?;
-        let (all, down) = (self.0.len(), self.down());
+        let down = self.down();
         let leader = match self.leader() {
             Some(leader) => format!("node {leader} leads"),
             None => "no leader, so appends wait".to_owned(),
         };
-        let line = format!("{} of {all} nodes run; {leader}", all - down.len());
-        Ok(match down[..] {
-            [] => line,
-            _ => format!("{line}; down: {}", list(&down)),
+        // The directory of a member may be missing.
+        let known = self.all.iter().filter_map(|node| node.last_status.as_ref());
+        let newest = known.max_by_key(|status| status.epoch);
+        let members = newest.map_or(self.all.len(), |status| status.peers.len() + 1);
+        let running = self.all.len() - down.len();
+        let line = format!("{running} of {members} nodes run; {leader}");
+        Ok(match self.exited {
+            Some(node) => format!("{line}; node {node} exited, see node-{node}/log"),
+            None if down.is_empty() => line,
+            None => format!("{line}; down: {}", list(&down)),
         })
     }
 
@@ -85,14 +101,15 @@ impl Nodes {
     /// Starts each node that is down.
     pub fn restart(&mut self) -> Result<String> {
         self.reap()?;
-        for node in self.0.iter_mut().filter(|node| node.child.is_none()) {
+        self.exited = None;
+        for node in self.all.iter_mut().filter(|node| node.child.is_none()) {
             node.start(false)?;
         }
-        Ok("All nodes are started.".to_owned())
+        Ok("Starting the nodes that were down.".to_owned())
     }
 
     fn kill(&mut self, fits: impl Fn(NodeId) -> bool) -> Option<String> {
-        let mut running = self.0.iter_mut().filter(|node| node.child.is_some());
+        let mut running = self.all.iter_mut().filter(|node| node.child.is_some());
         let node = running.rfind(|node| fits(node.id))?;
         node.child = None;
         Some(format!("Killed node {}.", node.id))
@@ -100,7 +117,7 @@ impl Nodes {
 
     /// The directory's number of the leader. None while the cluster does not order.
     fn leader(&mut self) -> Option<NodeId> {
-        let leading = self.0.iter_mut().filter_map(|node| {
+        let leading = self.all.iter_mut().filter_map(|node| {
             let status = node.query(false)?;
             let leads = status.orders && status.leader == status.node;
             leads.then_some((status.epoch, status.regency, node.id))
@@ -109,21 +126,22 @@ impl Nodes {
     }
 
     fn statuses(&mut self) -> Vec<NodeStatus> {
-        let nodes = self.0.iter_mut();
+        let nodes = self.all.iter_mut();
         nodes.filter_map(|node| node.query(false)).collect()
     }
 
     fn down(&self) -> Vec<NodeId> {
-        let down = self.0.iter().filter(|node| node.child.is_none());
+        let down = self.all.iter().filter(|node| node.child.is_none());
         down.map(|node| node.id).collect()
     }
 
     /// Marks the nodes that have exited as down, and returns the ends of their logs.
     fn reap(&mut self) -> Result<Vec<anyhow::Error>> {
         let mut exits = Vec::new();
-        for node in &mut self.0 {
+        for node in &mut self.all {
             if let Some(status) = node.ended()? {
                 node.child = None;
+                self.exited = Some(node.id);
                 exits.push(node.death(status));
             }
         }
@@ -133,7 +151,7 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        let running = self.0.iter_mut().filter_map(|node| node.child.take());
+        let running = self.all.iter_mut().filter_map(|node| node.child.take());
         end_all(running, STOP_WITHIN);
     }
 }
