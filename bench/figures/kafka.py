@@ -81,4 +81,4 @@ def summary(runs: list[Rows]) -> str:
         return f"| {heading} | {' | '.join(cell(f'{system}; {label}') for system in (ours, 'Kafka', 'Kafka, flushed'))} |"
 
     lines = [line(label, "twostep", label) for label in SHAPES] + [line("the same in mode `fab`, with MACs", WITH_MACS, MANY_CLIENTS)]
-    return "\n".join(["| a second; p50, p99 in ms | twostep, synced | Kafka, not flushed | Kafka, flushed |", "|---|---|---|---|", *lines])
+    return "\n".join(["| load | twostep, synced | Kafka, not flushed | Kafka, flushed |", "|---|---|---|---|", *lines])

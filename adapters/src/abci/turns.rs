@@ -1,4 +1,4 @@
-//! Which learner makes the next block, as one learner sees it. `docs/abci.md` has the rules.
+//! Which learner makes the next block, as one learner sees it. `engine/docs/blocks.md` has the rules.
 //!
 //! Only speed and fairness depend on this. Of two blocks for one height, the first in the order counts.
 

@@ -152,7 +152,7 @@ impl Collector for MirrorStatus {
         let metrics = [
             (Gauge, "ready", "Whether the mirror follows the cluster closely.", count(self.not_ready.is_none().into())),
             (Gauge, "executed_decree", "The highest executed decree.", count(self.executed)),
-            (Gauge, "checkpoint_decree", "The newest certified checkpoint with the same results.", count(self.checked)),
+            (Gauge, "checkpoint_decree", "The newest certified checkpoint that matched the mirror's results.", count(self.checked)),
             (Gauge, "behind_decrees", "How many more decrees the learners have.", self.behind.and_then(count)),
             (Gauge, "behind_seconds", "The time since the mirror was last current.", self.behind_s),
             (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", Some(self.agreed_time_s)),

@@ -1,4 +1,5 @@
-//! Divides `memory_bytes` among the pools, caches and queues of a node. `docs/memory.md` has the sum.
+//! Divides `memory_bytes` among the pools, caches and queues of a node.
+//! `engine/docs/storage.md` lists the shares.
 
 use twostep_net::__private::pool_within;
 use twostep_net::Pool;

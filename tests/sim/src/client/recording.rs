@@ -1,5 +1,5 @@
 //! Records the calls of a simulated client for [`crate::judge`]. It reads the results of the client's
-//! core as docs/calling.md does.
+//! core as docs/answers.md does.
 
 use twostep_engine::__private::order::{BatchHead, encode_call};
 use twostep_engine::client::call_history::End;

@@ -103,7 +103,7 @@ impl World<'_> {
     }
 
     /// The newest decree from `first` on that a live learner has skipped, and that no repair can bring back.
-    /// Before protocol version 3, a repair needs f+1 copies (`docs/disks.md`, "Repair").
+    /// Before protocol version 3, a repair needs f+1 copies (`docs/upgrading.md`).
     pub(super) fn last_unprovable_gap(&self, first: u64) -> Option<Decree> {
         let all = self.holdings(self.live_learners());
         let is_unprovable = |decree: &u64| {

@@ -53,7 +53,7 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", |s| Some(s.agreed_time_s)),
     (Gauge, "clock_offset_seconds", "How far this node's clock is ahead of the others.", |s| seconds(s.clock_offset_ms? as f64)),
     (Gauge, "clock_error_max_seconds", "The tolerated clock error.", |s| seconds(s.clock_error_max_ms as f64)),
-    (Gauge, "vote_ahead_seconds", "How long peers may still reject this node's future-dated vote.", |s| count(VoteAhead::of(s).map_or(0, |vote| vote.seconds))),
+    (Gauge, "vote_ahead_seconds", "If this node voted for a future timestamp, how long peers may still reject that timestamp.", |s| count(VoteAhead::of(s).map_or(0, |vote| vote.seconds))),
     (Gauge, "timeout_unit_seconds", "The base of the node's adaptive timeouts.", |s| seconds(s.t0_ms)),
     (Gauge, "quorum_round_trip_seconds", "The round trip to a quorum of acceptors.", |s| seconds(s.quorum_ms?)),
     (Gauge, "client_round_trip_seconds", "The median round trip to recent clients.", |s| seconds(s.clients_ms?)),
@@ -94,9 +94,9 @@ const OF_STORAGE: &[Metric<StorageStatus>] = &[
 #[rustfmt::skip]
 const OF_SPACE: &[Metric<SpaceStatus>] = &[
     (Gauge, "disk_lasts_seconds", "Estimated time until the disk is full. Absent unless it is filling.", |s| count(s.lasts_seconds?)),
-    (Gauge, "disk_reserve_file_bytes", "Space reserved so that a full node can shorten the retention.", |s| count(s.reserve_file_bytes)),
+    (Gauge, "disk_reserve_file_bytes", "Space reserved for committing a shorter retention when the disk is full.", |s| count(s.reserve_file_bytes)),
     (Gauge, "gate_shut", "Whether the node refuses operations because disks are full.", |s| flag(s.is_gate_shut)),
-    (Counter, "order_wasted_bytes", "Ordered bytes that executed nothing, if a retention is set.", |s| count(s.wasted_bytes)),
+    (Counter, "order_wasted_bytes", "Bytes of ordered requests that were no executed operation, such as duplicates. Counted only if a retention is set.", |s| count(s.wasted_bytes)),
     (Gauge, "rationed_clients", "Clients throttled for requests that execute nothing.", |s| Some(s.rationed.len() as f64)),
     (Counter, "wasteful_leaders", "How often the node has suspected a leader for wasting space.", |s| count(s.wasteful_leaders)),
 ];
@@ -124,7 +124,7 @@ const OF_CONSUMERS: &[Metric<ConsumersStatus>] = &[
     (Gauge, "consumers_at_risk", "Consumers that use at least half of consumer_hold.", |c| count(c.at_risk)),
     (Gauge, "consumers_overrun", "Consumers whose cursor the retention has passed.", |c| count(c.overrun)),
     (Gauge, "consumers_diverged", "Consumers whose digest differs from that of their peers.", |c| count(c.diverged)),
-    (Gauge, "consumer_hold_bytes", "The most bytes kept for a consumer beyond the retention.", |c| count(c.setting?.consumer_hold)),
+    (Gauge, "consumer_hold_bytes", "The setting consumer_hold, which limits each consumer's held bytes.", |c| count(c.setting?.consumer_hold)),
 ];
 
 #[rustfmt::skip]
@@ -280,7 +280,7 @@ impl Output<'_> {
         let help = "How long pending work has been stalled, or 0.";
         let stalls = Work::ALL.map(|work| (work.name(), count(work.stalled_seconds(status))));
         self.family(Gauge, ["stalled_seconds", "work", help], stalls.into_iter())?;
-        let help = "Clients whose gateway cannot reach a running peer.";
+        let help = "Gateways that cannot reach a peer although it runs, counted once per client.";
         let unlinked = status.peers.iter().map(|peer| {
             let reports = unlinked_gateways(status).filter(|(node, _)| *node == peer.node);
             (peer.node, Some(reports.count() as f64))
