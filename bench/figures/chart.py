@@ -16,7 +16,6 @@ PEERS: Systems = {
     "etcd": ("#d1690e", "7 4", "synced on 2 of 3 nodes, executed; tolerates one crash"),
     "NATS, synced": ("#2c8a4b", "2 3", "synced on 2 of 3 nodes; tolerates one crash"),
     "NATS": ("#57606a", "1 5", "written on 2 of 3 nodes, not synced; tolerates one crash"),
-    "Mysticeti": ("#8250df", "10 3 2 3", "ordered by 4 nodes that sync; tolerates one liar. No clients, replies or execution; mean latency"),
 }
 WIDTH, LEFT, RIGHT, TOP, BOTTOM = 860, 60, 830, 50, 290
 
@@ -37,7 +36,7 @@ def beside_kafka(page: str) -> str:
 
 def beside_peers(page: str) -> str:
     title = "Writes of 512 bytes, on 1,000 keys where a system has keys. All on the same machine, over loopback"
-    return draw(title, PEERS, read(page, "peers") | read(page, "mysticeti"))
+    return draw(title, PEERS, read(page, "peers"))
 
 
 def draw(title: str, systems: Systems, rows: dict[str, list[list[float]]]) -> str:

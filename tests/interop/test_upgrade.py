@@ -212,3 +212,10 @@ class FromSecondRelease(Upgrade, unittest.TestCase):
 
 class FromThirdRelease(FromSecondRelease):
     release = "0.3.0"
+
+    def test_a_short_wait_does_not_take_old_nodes_for_a_failed_snapshot(self):
+        with Cluster(program=self.old) as cluster:
+            for node in range(4):
+                cluster.start(f"node-{node}", f"{self.old} node --config config.toml")
+            cluster.wait_ready()
+            self.assertGreater(int(cluster.run("twostep cluster snapshot --wait 1s --cluster admin-0")), 0)
