@@ -125,11 +125,13 @@ fn keys_kill_and_restart_nodes_and_nothing_scrolls() {
         head.contains("q quit") && head.lines().count() < 12,
         "{head}"
     );
-    for (key, status) in [("k", "leads; down: "), ("h", "4 of 4 nodes run; node")] {
-        terminal.write_all(key.as_bytes()).unwrap();
-        assert!(!read_until(status).contains('\n'));
-        append(port, key, b"tea");
-    }
+    let mut statuses = String::new();
+    terminal.write_all(b"k").unwrap();
+    statuses += &read_until("3 of 4 nodes run; the next append elects a leader");
+    append(port, "1", b"tea");
+    terminal.write_all(b"h").unwrap();
+    statuses += &read_until("4 of 4 nodes run; node");
+    assert!(!statuses.contains('\n'), "{statuses}");
     terminal.write_all(b"q").unwrap();
     assert!(end_of(child, PATIENCE).status.success());
     nothing_is_left(&folder);

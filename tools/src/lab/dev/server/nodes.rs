@@ -71,7 +71,11 @@ impl Nodes {
         let down = self.down();
         let leader = match self.leader() {
             Some(leader) => format!("node {leader} leads"),
-            None => "no leader, so appends wait".to_owned(),
+            // The nodes replace a dead leader only when a request waits for it.
+            None if self.statuses().iter().any(|status| status.orders) => {
+                "the next append elects a leader".to_owned()
+            }
+            None => "no quorum, so appends wait".to_owned(),
         };
         // The directory of a member may be missing.
         let known = self.all.iter().filter_map(|node| node.last_status.as_ref());
