@@ -337,7 +337,11 @@ class Makers(unittest.TestCase):
         with AbciCluster("abci-store PORT") as cluster:
             cluster.commit("first=1")
             cluster.wait_ready()
+            # A learner that misses the transaction makes empty blocks, and then the chain does not stand.
+            eventually("the gateway reaches all", lambda: "gateway_missing_links 0" in get(cluster.http_port, "/metrics")[1])
             cluster.rpc("broadcast_tx_sync", tx="reject")
+            ports = range(cluster.ops_port, cluster.ops_port + 4)
+            eventually("all hold it", lambda: all("mempool_transactions 1" in get(port, "/metrics")[1] for port in ports))
             probes = [(cluster.http_port, "/readyz"), (cluster.http_port, "/health")]
             probes += [(cluster.ops_port + node, "/readyz") for node in range(4)]
             eventually("all probes fail", lambda: all(get(*probe)[0] == 503 and "stands still" in get(*probe)[1] for probe in probes))
