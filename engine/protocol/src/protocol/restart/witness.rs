@@ -9,7 +9,7 @@
 //! | every node | shows in its `Status` up to where it voted, and whether it has just restarted |
 //! | learner | answers with `SeenVotes` if the node has restarted, or shows less than the learner saw |
 //! | restarted node | promises nothing until the learners have answered (`Inquiry`) |
-//! | node of which f+1 learners (mode `crash`: one) saw a later vote | has lost its disk, and behaves as such |
+//! | node whose later vote f+1 learners (mode `crash`: one) saw | has lost its disk, and behaves as such |
 //!
 //! *No liar switches off a healthy node.* f liars are too few in mode `fab`. The node compares each
 //! answer with what it knows at that time. It stores each vote before it sends it, so a sound disk

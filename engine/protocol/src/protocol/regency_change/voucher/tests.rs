@@ -13,7 +13,7 @@ const R: Regency = Regency(3);
 const A: Value = Value(Digest([1; 32]));
 const B: Value = Value(Digest([2; 32]));
 
-/// Mode `fab` with f = 1: six acceptors, of which the first four also propose and learn.
+/// Mode `fab` with f = 1: six acceptors. The first four also propose and learn.
 struct World {
     scope: Scope,
     quorums: Quorums,
