@@ -17,6 +17,9 @@ use super::responder::Responder;
 use crate::configuration::Configuration;
 use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Timestamp};
 
+/// A smaller state stays in the CPU caches, so looking ahead gains nothing.
+pub(crate) const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
+
 /// What a state machine may know about an operation. Equal at every learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Context {

@@ -11,13 +11,11 @@ use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
-use crate::execution::state_machine::{Context, StateMachine};
+use crate::execution::state_machine::{Context, LOOKS_AHEAD_BYTES, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
 use crate::message::{Outcome, Reply};
 use crate::types::{ClientId, Decree, Digest, SessionId, Timestamp};
 
-/// A smaller state stays in the CPU caches, so looking ahead gains nothing.
-const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
 /// The state machine looks at this many operations at once.
 const AHEAD: usize = 16;
 

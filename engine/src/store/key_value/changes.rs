@@ -38,6 +38,10 @@ impl<M: Map> Map for Noted<'_, M> {
         self.map.get(key)
     }
 
+    fn load(&self, keys: &[&[u8]]) {
+        self.map.load(keys);
+    }
+
     fn count(&self) -> Result<u64, M::Failure> {
         self.map.count()
     }

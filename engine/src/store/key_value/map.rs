@@ -13,6 +13,9 @@ pub(super) trait Map {
 
     fn get(&self, key: &[u8]) -> Result<Option<Self::Value<'_>>, Self::Failure>;
 
+    /// Begins to load the entries of these keys into the processor's caches, if that pays.
+    fn load(&self, _keys: &[&[u8]]) {}
+
     fn count(&self) -> Result<u64, Self::Failure>;
 
     /// The smallest key above this one.

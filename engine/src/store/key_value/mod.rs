@@ -52,7 +52,7 @@ use std::sync::Arc;
 use crate::execution::changes::ChangedKeys;
 use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
-    ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported,
+    ChunkSource, Context, LOOKS_AHEAD_BYTES, SnapshotReader, StateMachine, Undo, Unsupported,
 };
 use crate::types::{Digest, Timestamp};
 
@@ -223,6 +223,12 @@ impl Map for Pages {
     #[inline]
     fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, Infallible> {
         Ok(Pages::get(self, key))
+    }
+
+    fn load(&self, keys: &[&[u8]]) {
+        if self.bytes() > LOOKS_AHEAD_BYTES {
+            Pages::load(self, keys);
+        }
     }
 
     fn count(&self) -> Result<u64, Infallible> {

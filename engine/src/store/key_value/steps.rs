@@ -16,7 +16,7 @@ use super::transaction::{
     TYPED_MARK, decode_all, steps_max,
 };
 use super::undo::{self, Logged, UndoLog};
-use super::{lease, leasing};
+use super::{lease, leasing, look_ahead};
 use crate::execution::state_machine::Context;
 use crate::types::{Digest, Timestamp};
 
@@ -162,7 +162,8 @@ pub(super) fn query<M: Map>(
     );
     // It stops when the answer is full: an ordered retry may have a higher limit.
     run.options.is_divisible = true;
-    for step in &steps {
+    for (index, step) in steps.iter().enumerate() {
+        look_ahead::before_step(living.map, &steps, index);
         // Only a decree knows whether a deadline has passed.
         let is_cursor = step.scans() && !step.returns_value && living.now.is_some();
         let is_timed = !is_cursor && living.deadlines.of(step.key).is_some()
@@ -189,7 +190,8 @@ fn transact<M: Map>(
         (context.time, context.reply_bytes_max),
         reply,
     );
-    for step in &steps {
+    for (index, step) in steps.iter().enumerate() {
+        look_ahead::before_step(map, &steps, index);
         if run.options.watches && step.action == Action::Fingerprint && has_key(step) {
             deadlines.leases.watch(step.key, context.time);
         }

@@ -75,6 +75,10 @@ impl<M: Map> Map for Logged<'_, M> {
         self.map.get(key)
     }
 
+    fn load(&self, keys: &[&[u8]]) {
+        self.map.load(keys);
+    }
+
     fn count(&self) -> Result<u64, M::Failure> {
         self.map.count()
     }
