@@ -45,7 +45,7 @@ async function inspect(page, name) {
   const press = name => page.getByRole("button", {name}).click();
   await page.goto(url);
   await page.evaluate(axe.source);
-  await sees("The order is empty");
+  await sees("There are no recent operations");
 
   await call("POST", "", "hello");
   const sales = await produce("till", ["two teas", "one café crème", '{"refund":3,"to":"ann"}']);

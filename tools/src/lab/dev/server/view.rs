@@ -138,9 +138,11 @@ async fn connect(connection: &Connection) -> Result<(String, SessionPool)> {
 
 /// Empty if this client gets no answer, for example after its revocation.
 async fn producers(client: &str, pool: &SessionPool) -> Vec<Value> {
-    let states = Names::of(pool).list().await.unwrap_or_default();
-    let states = states.into_iter();
+    let Ok(Ok(states)) = timeout(TIMEOUT, Names::of(pool).list()).await else {
+        return Vec::new();
+    };
     states
+        .into_iter()
         .map(|one| json!({"client": client, "name": one.name, "next": one.next}))
         .collect()
 }
