@@ -91,7 +91,8 @@ fn read(
         // In an input with line feeds, a CR within a line is a byte of the operation.
         if number == 1 && !has_line_feed && line.contains(&b'\r') {
             bail!(refused(
-                r"the lines of the input end with CR alone; convert them with `tr '\r' '\n'`"
+                "the lines of the input end with CR alone; convert them with `tr '\\r' '\\n'`, \
+                 or add a line feed at the end if the input is one operation"
                     .to_owned()
             ));
         }

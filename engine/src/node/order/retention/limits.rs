@@ -34,7 +34,7 @@ impl OwnLimits {
     }
 
     /// The limits that apply in addition to the cluster's `setting`. An agreed retention overrides
-    /// default options, but not explicit ones.
+    /// `order_bytes` if that has its default value.
     pub fn beside(self, setting: Option<RetentionSetting>) -> Option<OwnLimits> {
         match setting {
             Some(_) if self.has_default_bytes => self.age.map(|_| OwnLimits {
