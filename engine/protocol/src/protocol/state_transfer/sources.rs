@@ -186,10 +186,10 @@ impl Source {
     /// Until when a source with this patience leaves the piece to this one.
     fn awaited_until(&self, piece: u64, patience: Duration) -> Option<Time> {
         let is_prompt = !self.is_silent && self.delay.is_none_or(|delay| delay < patience);
-        self.open
-            .get(&piece)
-            .filter(|_| is_prompt)
-            .map(|at| *at + patience)
+        let asked_at = *self.open.get(&piece).filter(|_| is_prompt)?;
+        // A withheld answer is not measured yet, and could hold up each further window until it expires.
+        let (_, &lowest_asked_at) = self.open.first_key_value()?;
+        Some(asked_at.min(lowest_asked_at) + patience)
     }
 
     /// When it may get room, or take over one of the requests that were just made.

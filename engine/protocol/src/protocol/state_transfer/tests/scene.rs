@@ -169,6 +169,9 @@ impl Scene {
             let transfer = &self.replica.protocols.transfer;
             let own = transfer.deadline(self.replica.member.t0());
             assert!(own.is_none_or(|at| at > now), "it never rests");
+            if is_done(&self.world) {
+                break;
+            }
             // One turn of the loop takes this long.
             self.world.now = next.min(deadline).max(now + MS / 4);
         }
