@@ -92,6 +92,10 @@ fn a_missing_link_beside_a_dead_node_stalls_the_checkpoints_and_then_the_decrees
     });
     wait_stall(&testnet, 20, "its next checkpoint is not certified");
     wait_stall(&testnet, 0, "it executes none");
+    // Leaders change only if node 3 tracks the last request, which depends on the decree that it names.
+    testnet.wait_shown("", |shown| {
+        shown.stdout.starts_with("orders: NO") || shown.stdout.contains("but the order has stalled")
+    });
 }
 
 #[test]

@@ -104,3 +104,9 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     let voted = ordering.reported_time(&replica.member)?;
     ordering.agreed_time.clocks.wait_for(voted, now)
 }
+
+/// Whether this node tracks a request that is not settled yet.
+pub fn tracks_requests(replica: &Replica) -> bool {
+    let mut suspicion = replica.protocols.regency_change.suspicion.iter();
+    suspicion.any(|one| !one.waiting.is_empty())
+}

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twostep_protocol::__private::tracks_requests;
+
 use super::replica_host::Host;
 use crate::disk::lock;
 use crate::node::observe::chain_progress::Report;
@@ -29,7 +31,9 @@ impl Host {
             && self.stall_reason().is_none()
             && configuration.learners().contains(self.identification.node);
 
+        // `stalled` needs leader changes, and too few nodes may see a request to elect anybody.
         let waits = readiness.stalled
+            || self.machine.replica().is_some_and(tracks_requests)
             || readiness.behind.is_some()
             || own.voted.max(own.learned).0 > executed;
         order

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::status::{MissingNode, NodeStatus};
+use super::watchdog::Work;
 
 /// Whether the cluster orders, with the reason in one line. f+1 nodes must say so, or all nodes that
 /// were asked if those are fewer.
@@ -59,6 +60,12 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
     let standing = nodes.iter().filter(|node| node.chain_stands()).count();
     if orders && standing >= asked.min(f.saturating_add(1)) {
         return (orders, format!("{line}; but the chain makes no blocks"));
+    }
+    let stalled = nodes
+        .iter()
+        .filter(|node| Work::Decrees.stalled_seconds(node) > 0);
+    if orders && stalled.count() > f {
+        return (orders, format!("{line}; but the order has stalled"));
     }
     match !orders && nodes.len() <= f {
         true => (
