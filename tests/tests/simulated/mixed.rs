@@ -298,10 +298,12 @@ fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
 #[test]
 #[ignore = "slow"]
 fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
-    let seed = 830_002_741;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    let was_filled = report.decrees > 4 * report.operations;
-    assert!(report.is_clean() && was_filled, "{report:?}");
+    let first = 830_002_741;
+    reach(
+        first..first + 10,
+        |seed| run_byzantine(Mix::default().scenario(first), seed),
+        |report| report.decrees > 4 * report.operations,
+    );
 }
 
 /// A liar abstains for ever. The links lose so many messages that no leader finishes a fill.
