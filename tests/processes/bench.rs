@@ -190,6 +190,15 @@ fn a_laggard_catches_up_from_journals() {
 }
 
 #[test]
+fn a_sweep_refuses_to_measure_for_no_time() {
+    let ended = run(twostep("bench --sweep --for 0s"));
+    assert!(
+        !ended.status.success() && ended.stderr.contains("raise --for"),
+        "{ended:?}"
+    );
+}
+
+#[test]
 fn a_load_on_many_keys_refuses_what_it_cannot_measure() {
     for (flags, why) in [
         ("--standard --durability memory", "needs --durability sync"),

@@ -192,6 +192,9 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     if args.largest_state.is_some() && !args.growth {
         bail!("--largest-state needs --growth");
     }
+    if args.sweep && args.duration == Some(Duration::ZERO) {
+        bail!("--sweep cannot find the peak in no time; raise --for above 0");
+    }
     args.report
         .as_deref()
         .map(pages::check_folder)
