@@ -68,8 +68,8 @@ enum ClusterCommand {
     /// Take a certified snapshot now, and print its decree for `twostep backup --decree`
     Snapshot {
         /// Fail unless the learners write the snapshot within this time. 0 requests the snapshot
-        /// without waiting. By default, the command waits for --timeout and then only warns. With nodes
-        /// before release 0.4.0, it always only warns
+        /// without waiting. By default, the command waits for --timeout and then only warns. It also
+        /// only warns if too many nodes predate release 0.4.0
         #[arg(long, value_name = "TIME", value_parser = crate::arguments::duration)]
         wait: Option<Duration>,
     },
