@@ -1,23 +1,25 @@
 //! Pages to read beside the code.
 
-#[doc = include_str!("../docs/protocol.md")]
-#[doc = include_str!("../docs/clients.md")]
-#[doc = include_str!("../docs/epochs.md")]
-#[doc = include_str!("../docs/producers.md")]
-#[doc = include_str!("../docs/retention.md")]
-#[doc = include_str!("../docs/gate.md")]
-#[doc = include_str!("../docs/salvage.md")]
-#[doc = include_str!("../docs/tests.md")]
+// Only rustdoc reads the pages, so that an edit of one compiles nothing.
+
+#[cfg_attr(doc, doc = include_str!("../docs/protocol.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/clients.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/epochs.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/producers.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/retention.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/gate.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/salvage.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/tests.md"))]
 pub mod protocol {}
 
-#[doc = include_str!("../docs/lean.md")]
+#[cfg_attr(doc, doc = include_str!("../docs/lean.md"))]
 pub mod lean {}
 
-#[doc = include_str!("../docs/leader_change.md")]
+#[cfg_attr(doc, doc = include_str!("../docs/leader_change.md"))]
 pub mod leader_change {}
 
-#[doc = include_str!("../docs/glossary.md")]
+#[cfg_attr(doc, doc = include_str!("../docs/glossary.md"))]
 pub mod glossary {}
 
-#[doc = include_str!("../docs/deviations.md")]
+#[cfg_attr(doc, doc = include_str!("../docs/deviations.md"))]
 pub mod deviations {}
