@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use twostep_net::Transport;
-pub use twostep_protocol::__private::{Notice, Rule, Space};
+pub use twostep_protocol::__private::{Notice, Rule, Space, mark, mark_if, record_marks};
 
 pub use crate::body_coding::{ENCODED_BODY, encodes_body};
 use crate::client::{Client, Cluster};
