@@ -1,6 +1,6 @@
 //! Runs every script in `tests/scripts` and compares its transcript with the written one.
 //!
-//! `TWOSTEP_BLESS=1 cargo test -p twostep-tests --test simulated scripts` writes the transcripts instead.
+//! `TWOSTEP_BLESS=1 cargo test --workspace --test simulated scripts` writes the transcripts instead.
 //! Review the difference before you commit it.
 
 use std::fs;
