@@ -34,11 +34,8 @@ def bench(flags: str) -> dict[str, float]:
 
 
 def appends() -> Rows:
-    return {
-        "512 bytes, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --for 20s"),
-        "512 bytes, 1,000 a second": bench("--producers 1 --snapshot-every 256 --rate 1000 --for 6s"),
-        "64 bytes, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --op-bytes 64 --for 10s"),
-    }
+    """`kafka.py` measures the heavier loads of producers."""
+    return {"512 bytes, 1,000 a second": bench("--producers 1 --snapshot-every 256 --rate 1000 --for 6s")}
 
 
 def main() -> Rows:

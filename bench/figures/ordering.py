@@ -94,17 +94,14 @@ def over_http() -> dict[str, float]:
         producer.close()
         replica.close()
 
-        def posts(path: str, body: str, flags: str) -> float:
-            (cluster.path / "body").write_text(body)
-            posted = cluster.run(f"ab -q -k -l {flags} -p body {cluster.url}{path}")
-            assert "Non-2xx" not in posted, posted
-            return float(re.findall(r"Requests per second: +(\S+)", posted)[0])
-
         line = json.dumps({"operation_base64": base64.b64encode(b"x" * 512).decode()})
+        (cluster.path / "body").write_text(f"{line}\n" * 256)
+        posted = cluster.run(f"ab -q -k -l -c 32 -n 2000 -p body {cluster.url}/order/batch")
+        assert "Non-2xx" not in posted, posted
+        batches_per_s = float(re.findall(r"Requests per second: +(\S+)", posted)[0])
         return {
             "ms from the answer to a lone `POST /order` until a replica behind HTTP has it": statistics.median(lags),
-            "appends of 512 bytes a second, by `POST /order` on 64 connections": posts("/order", "x" * 512, "-c 64 -n 30000"),
-            "the same in batches of 256, on 32 connections": 256 * posts("/order/batch", f"{line}\n" * 256, "-c 32 -n 2000"),
+            "appends of 512 bytes a second, in batches of 256 on 32 connections": 256 * batches_per_s,
         }
 
 
