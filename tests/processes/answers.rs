@@ -28,20 +28,29 @@ fn an_encoded_body_is_refused() {
     testnet.adopt(twostep(&mirror).spawn().unwrap());
     let body = br#"{"operation_base64":""}"#;
     for (port, path) in [(port, "/order"), (port, "/order/batch"), (ops, "/query")] {
-        for coding in ["gzip", "identity, br", "identity\r\ncontent-encoding: é"] {
+        for coding in ["gzip", "identity, br", "UTF-8\r\ncontent-encoding: X-Gzip"] {
             let header = format!("content-encoding: {coding}\r\n");
             let post = || request(port, &format!("POST {path}"), &header, body);
             assert_eq!(eventually("an answer", post).0, 415, "{path} {coding}");
         }
     }
-    for (coding, status) in [("gzip, chunked", " 415 "), ("chunked", " 200 ")] {
+    for (coding, status) in [
+        ("gzip, chunked", " 415 "),
+        ("chunked", " 200 "),
+        ("identity, chunked", " 200 "),
+    ] {
         let rest = format!("transfer-encoding: {coding}\r\n\r\n3\r\ntea\r\n0\r\n\r\n");
         let line = first_line(begin_post(port, &rest));
         assert!(line.contains(status), "{coding}: {line}");
     }
-    let plain = request(port, "POST /order", "content-encoding: Identity\r\n", body);
-    assert_eq!(plain.unwrap().0, 200);
-    assert_eq!(appended(port), 2);
+    for path in ["/order", "/order/batch"] {
+        for value in ["Identity", "UTF-8", "é"] {
+            let header = format!("content-encoding: {value}\r\n");
+            let (status, text) = request(port, &format!("POST {path}"), &header, body).unwrap();
+            assert_eq!(status, 200, "{path} {value}: {text}");
+        }
+    }
+    assert_eq!(appended(port), 8);
 }
 
 #[test]
