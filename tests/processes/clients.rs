@@ -1,8 +1,10 @@
 //! Admins add and revoke clients of a running cluster.
 
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use twostep_crypto::Identity;
+use twostep_engine::ClientFolder;
 
 use crate::support::{Ended, Testnet, edit, eventually, run, twostep};
 
@@ -129,4 +131,36 @@ fn several_admins_sign_one_change() {
     administer(&testnet, 0, &format!("move 3 hidden:1 --yes --out {file}")).ok();
     edit(file.to_string().as_ref(), "hidden", "\\u001b[2J");
     administer(&testnet, 1, &format!("sign {file}")).refused("do not sign this change");
+}
+
+/// If the learners answer a read of the retention differently, the command orders that read. This
+/// takes a second session, which displaces the first one.
+#[test]
+#[ignore = "in .ci/run"]
+fn a_client_with_one_session_shows_a_busy_cluster() {
+    let mut testnet = Testnet::running(4, "--clients 2 --faults true");
+    let folder = testnet.client(1);
+    let keys = ClientFolder::load(&folder).unwrap().identity.public();
+    administer(&testnet, 0, &format!("clients add {keys} --sessions 1")).ok();
+    // Each node hears its clients at another time, so under load it answers from another state.
+    // No sum of two delays equals a third, or a repeated question would find an equal answer.
+    for (node, us) in [15_000, 35_000, 60_000, 115_000].into_iter().enumerate() {
+        for peer in (0..4).filter(|peer| *peer != node) {
+            testnet.control([node], &format!(r#"{{"request":"fault","peer":{peer}}}"#));
+        }
+        let delay = format!(r#""direction":"in","delay_min_us":{us},"delay_max_us":{us}"#);
+        testnet.control([node], &format!(r#"{{"request":"fault",{delay}}}"#));
+    }
+    let mut load = twostep(&format!(
+        "bench --cluster {} --rate 200 --for 60s",
+        testnet.client(0).display()
+    ));
+    testnet.adopt(load.stdout(Stdio::null()).spawn().unwrap());
+    testnet.wait_until(0, "executes the load", |status| {
+        status["operations"].as_u64() > Some(50)
+    });
+    let show = format!("cluster show --json --cluster {}", folder.display());
+    for _ in 0..2 {
+        assert_eq!(run(twostep(&show)).ok().json()["change_waits"], false);
+    }
 }

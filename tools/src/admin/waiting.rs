@@ -94,16 +94,19 @@ pub async fn show_all(
     as_json: bool,
 ) -> Result<ExitCode> {
     let client = pool.client();
-    let session = &client.session().await?;
+    let session = client.session().await?;
+    let transport = connection.folder()?.cluster.carrier.transport;
+    let survey = Survey::take(client.cluster(), transport);
+    let waiting = Waiting::ask(&session).await;
+    // The pool may open a session of its own, and the client may be limited to one.
+    drop(session);
     let retention = match Rule::AgreedRetention.holds_in(client.configuration().version()) {
         true => read_state(pool, &RetentionRequest::Show).await?.setting,
         false => None,
     };
-    let transport = connection.folder()?.cluster.carrier.transport;
-    let survey = Survey::take(client.cluster(), transport);
     let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
     if as_json {
-        let waits = Waiting::ask(session).await?.is_some();
+        let waits = waiting?.is_some();
         let mut shown = to_json(&survey, waits);
         shown["retention"] = retention.map(|it| it.retention.to_string()).into();
         shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
@@ -123,7 +126,7 @@ pub async fn show_all(
     {
         print_line!("node {node} does not answer");
     }
-    if let Some(waiting) = Waiting::ask(session).await? {
+    if let Some(waiting) = waiting? {
         print_line!("a change of the nodes is under way");
         for line in waiting.obstacles(cluster, transport) {
             print_line!("{line}");
