@@ -6,6 +6,7 @@ mod golden;
 mod imports;
 mod journal;
 mod linearizability;
+mod marks;
 mod passive;
 mod quorum_properties;
 mod wire_properties;
