@@ -119,3 +119,7 @@ impl Ordering {
         turn.send(receivers, &Message::Ack { learned, time });
     }
 }
+
+#[cfg(test)]
+#[path = "epoch_end_tests.rs"]
+mod tests;
