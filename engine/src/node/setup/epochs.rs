@@ -216,3 +216,73 @@ impl ClusterFile {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_crypto::Signature;
+    use twostep_net::Carrier;
+
+    use super::*;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Limits};
+    use crate::message::{Certificate, CheckpointSignature, NextEpoch};
+    use crate::types::{Decree, Digest, Epoch};
+
+    /// Whether a start accepts a birth without signatures, after `change` has altered it.
+    fn accepts_unsigned(model: FaultModel, change: fn(&mut Birth)) -> bool {
+        let configuration = cluster(model, 1, Admission::Signed, Limits::default());
+        let nodes = configuration.members().len();
+        let addresses = Vec::from_iter((1..=nodes).map(|port| format!("127.0.0.1:{port}")));
+        let successor = Successor::of(&configuration, addresses, NodeId(0));
+        let end = Decree(configuration.limits().checkpoint_every);
+        let next = NextEpoch::new(end, successor.to_bytes().into(), Decree(1));
+        let unsigned = |learner| CheckpointSignature {
+            learner,
+            results: Digest::ZERO,
+            signature: Signature([0; 64]),
+        };
+        let mut birth = Birth {
+            epoch: Epoch(0),
+            certificate: Certificate {
+                decree: end,
+                chain: Digest::ZERO,
+                ending: next.ending,
+                signatures: configuration.learners().iter().map(unsigned).collect(),
+            },
+            successor: next.successor,
+        };
+        change(&mut birth);
+        let first = ClusterFile {
+            path: PathBuf::new(),
+            configuration: Arc::new(configuration),
+            addresses: Vec::new(),
+            carrier: Carrier::default(),
+            tentative: false,
+            read_lease: false,
+            misbehaviour: false,
+            backup: None,
+        };
+        let epochs = Epochs {
+            folder: PathBuf::new(),
+            births: vec![birth],
+        };
+        epochs.verify(&[first]).is_ok()
+    }
+
+    #[test]
+    fn only_mode_crash_opens_a_birth_without_signatures() {
+        assert!(accepts_unsigned(FaultModel::Crash, |_| {}));
+        assert!(!accepts_unsigned(FaultModel::Lean, |_| {}));
+        assert!(!accepts_unsigned(FaultModel::Fab, |_| {}));
+    }
+
+    #[test]
+    fn a_corrupt_birth_does_not_pass_as_an_unsigned_one() {
+        assert!(!accepts_unsigned(FaultModel::Crash, |birth| {
+            birth.certificate.ending.next.0[0] ^= 1;
+        }));
+        assert!(!accepts_unsigned(FaultModel::Crash, |birth| {
+            birth.certificate.signatures[1].signature.0[0] ^= 1;
+        }));
+    }
+}
