@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use twostep_engine::Cursor;
 
 use crate::clients::{administer, keygen};
+use crate::order;
 use crate::order_batches::{batch, lines_of};
 use crate::order_http::{append, gateway, open, request};
 use crate::support::{Ended, Testnet, base_port, eventually, run, twostep};
@@ -173,6 +174,37 @@ fn the_own_options_of_nodes_overrun_a_consumer() {
         "{all}"
     );
     assert_eq!(commit(port, "slow", &ends(port)["oldest"]).0, 200);
+}
+
+/// The agreed table begins with the setting, and knows nothing of earlier deletions.
+#[test]
+#[ignore = "in .ci/run"]
+fn a_consumer_stays_overrun_after_admins_agree_on_a_retention() {
+    let options = format!("{} --state-machine null --order-bytes 1", order::SMALL);
+    let mut testnet = Testnet::running(4, &options);
+    let (_, port) = gateway(&mut testnet);
+    assert_eq!(commit(port, "slow", &ends(port)["oldest"]).0, 200);
+    // If one learner kept the first decree, the others could fetch it again.
+    let has_deleted = |node| {
+        let status = testnet.status(node);
+        status.is_some_and(|status| status["oldest_decree"].as_u64() > Some(8))
+    };
+    let mut keys = 0..;
+    eventually("all nodes have deleted the first decrees", || {
+        for key in keys.by_ref().take(8) {
+            append(port, &key.to_string(), &vec![7; 100_000]);
+        }
+        (0..4).all(has_deleted).then_some(())
+    });
+
+    administer(&testnet, 0, "set retention=30d --yes").ok();
+    for node in 0..4 {
+        let status = testnet.wait_until(node, "has the setting", |status| {
+            status["counters"]["keeping.consumer_hold"].is_u64()
+        });
+        assert_eq!(status["counters"]["keeping.consumers_overrun"], 1);
+    }
+    assert_eq!(list(port)[0]["is_overrun"], true);
 }
 
 #[test]
