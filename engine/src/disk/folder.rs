@@ -260,7 +260,7 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-struct RealDisk;
+pub(crate) struct RealDisk;
 
 impl FileSystem for RealDisk {
     fn open_folder(&self, path: &Path, is_writable: bool) -> io::Result<Arc<dyn Folder>> {

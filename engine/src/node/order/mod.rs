@@ -49,6 +49,8 @@ mod shelf;
 mod shelf_reader;
 mod space;
 mod space_signals;
+#[cfg(test)]
+mod tests;
 mod upkeep;
 mod upkeep_task;
 

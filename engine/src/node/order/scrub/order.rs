@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rangemap::RangeSet;
 use tracing::warn;
+use twostep_protocol::__private::mark_if;
 
 use super::links::summary_of;
 use super::pace::Pace;
@@ -161,6 +162,9 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
     let is_outdated = contents.generation() != generation || end < extent.end;
     if is_outdated || is_damaged && (end > extent.end || contents.is_open(first)) {
         if is_damaged {
+            mark_if("scrub spares a part that has changed", || {
+                contents.generation() == generation && !contents.is_open(first)
+            });
             contents.suspect(first);
             contents.request_close(first);
         }

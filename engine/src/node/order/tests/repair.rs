@@ -1,0 +1,58 @@
+//! Which decrees a repair fetches, and from which learners.
+
+use std::pin::pin;
+use std::sync::Mutex;
+
+use futures_util::future::join;
+
+use super::scene::{SECOND, SMALL, Scene, TURN};
+use crate::node::order::retention::Retention;
+use crate::node::order::{census, repair};
+
+/// The node's floor is 10, and no learner has the decrees from `lost_from` to 12.
+#[test]
+fn a_repair_continues_below_decrees_that_no_learner_has() {
+    for lost_from in [10, 7] {
+        let scene = Scene::new(20, SMALL);
+        let peers = [1, 2, 3].map(|node| {
+            scene.store(node, 1..lost_from);
+            let peer = scene.holding_from(node, 13);
+            peer.upkeep.shelf.lock().add_gap(lost_from..13);
+            peer
+        });
+        let learner = scene.holding_from(0, 13);
+        let upkeep = &learner.upkeep;
+        upkeep.shelf.lock().lower_floor(10);
+        learner.hear(&peers.each_ref());
+
+        let retention = Mutex::new(Retention::new(&upkeep.order, &scene.options));
+        let jobs = pin!(join(census::run(upkeep), repair::run(upkeep, &retention)));
+        let all = [&learner, &peers[0], &peers[1], &peers[2]];
+        scene.run(2 * SECOND, &all, jobs);
+        assert_eq!(scene.missing_at(&learner), Vec::from_iter(lost_from..13));
+    }
+}
+
+/// The liar answers one question, and is silent afterwards. The repair then still needs either
+/// more summaries, or only the decrees. A question times out after three seconds.
+#[test]
+fn a_liar_that_speaks_first_is_not_the_only_source_of_a_repair() {
+    for liar_holds_from in [15, 1] {
+        let scene = Scene::new(20, SMALL);
+        let liar = scene.holding_from(1, liar_holds_from);
+        let correct = [2, 3].map(|node| scene.holding_from(node, 1));
+        let learner = scene.holding_from(0, 20);
+        let upkeep = &learner.upkeep;
+        upkeep.shelf.lock().lower_floor(1);
+
+        let retention = Mutex::new(Retention::new(&upkeep.order, &scene.options));
+        let mut jobs = pin!(repair::run(upkeep, &retention));
+        learner.hear(&[&liar]);
+        let messages = scene.run(TURN, &[&learner, &liar], jobs.as_mut());
+        assert_eq!(messages, 2, "the repair has begun with the liar alone");
+
+        learner.hear(&correct.each_ref());
+        scene.run(2 * SECOND, &[&learner, &correct[0], &correct[1]], jobs);
+        assert_eq!(scene.missing_at(&learner), [0; 0], "{liar_holds_from}");
+    }
+}
