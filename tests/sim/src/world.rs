@@ -20,6 +20,8 @@ mod clocks;
 mod copies;
 mod distant;
 mod drip;
+#[cfg(test)]
+mod ended_epochs;
 mod epochs;
 mod external;
 mod faults;

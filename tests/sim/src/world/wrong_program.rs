@@ -55,7 +55,11 @@ impl World<'_> {
     }
 
     /// `told`: what other learners say that they run.
-    fn run_null(&self, node: NodeId, told: Option<MachineKind>) -> Result<(), NodeError> {
+    pub(super) fn run_null(
+        &self,
+        node: NodeId,
+        told: Option<MachineKind>,
+    ) -> Result<(), NodeError> {
         let start = Start::new(self.config_of(node)?, Some(MachineKind::Null), |_| told)?;
         let checked = start.check(&mut Null)?;
         let executor: NodeExecutor = Executor::new(&self.epochs.clusters[0], Box::new(Null));
