@@ -24,6 +24,8 @@ mod drip;
 mod ended_epochs;
 mod epochs;
 mod external;
+#[cfg(test)]
+mod false_alarms;
 mod faults;
 mod follower_links;
 mod held;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use twostep_engine::__private::mark_if;
 use twostep_engine::client::call_history::End;
 use twostep_engine::journal::writer::QUIET;
 use twostep_engine::order::reader::{Missing, Reader};
@@ -69,6 +70,14 @@ impl World<'_> {
             return Ok(());
         }
         let survivors = NodeSet::from_iter(random.draw(&mut correct, count));
+        self.read_from_survivors(survivors, random)
+    }
+
+    pub(super) fn read_from_survivors(
+        &mut self,
+        survivors: NodeSet,
+        random: &mut Random,
+    ) -> Result<(), Unread> {
         self.trace
             .line(|| format!("all but {survivors:?} stop for good"));
         for node in self.nodes_up().minus(survivors).iter() {
@@ -81,7 +90,12 @@ impl World<'_> {
         let needed = Decree(self.promised_from())..=executed.fold(self.answered, Decree::min);
         // By then the survivors count the others as silent, and their journals have written all that
         // nobody waits for. The journal's pause does not shrink with T0.
-        self.run(self.second() * 5 + QUIET, |_| false)?;
+        self.run(self.second() * 5, |_| false)?;
+        mark_if("judge waits for the journal of a survivor", || {
+            let mut hosts = survivors.iter().flat_map(|node| &self.nodes[node].host);
+            hosts.any(|host| host.order().saved() < needed.end().0)
+        });
+        self.run(QUIET, |_| false)?;
         self.reached
             .note_times("order read from f+1 learners", (!needed.is_empty()).into());
         self.follow_afresh(needed, self.now, random)
