@@ -82,6 +82,7 @@ pub(crate) struct Recorder<T> {
     pub notes: T,
     pub refused: Vec<Refusal>,
     pub journal: Vec<Record>,
+    pub asked: Vec<Question>,
 }
 
 impl<T> Effects for Recorder<T> {
@@ -102,6 +103,7 @@ impl<T> Effects for Recorder<T> {
 
     fn ask(&mut self, question: Question) {
         (self.note)(&mut self.notes, Effect::Other(&question));
+        self.asked.push(question);
     }
 
     fn observe(&mut self, event: Event) {
@@ -129,6 +131,7 @@ impl<T: Default> TestNode<T> {
                 notes: T::default(),
                 refused: Vec::new(),
                 journal: Vec::new(),
+                asked: Vec::new(),
             },
             now: Time(1),
             stored: 0,

@@ -1,0 +1,175 @@
+//! A learner that is behind when its epoch ends. Without the state, it would need a snapshot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use twostep_crypto::Signature;
+
+use crate::configuration::{Admission, Limits, Successor};
+use crate::machine::{Input, Question, Replies};
+use crate::message::batch::Batch;
+use crate::message::{
+    Birth, Certificate, Checkpoint, CheckpointSignature, Ending, Message, NextEpoch, Values,
+};
+use crate::protocol::Replica;
+use crate::protocol::testing::{Effect, TestNode, cluster, setup, sign};
+use crate::quorum::FaultModel;
+use crate::types::{Decree, Digest, NodeId, Time, Timestamp};
+
+const END: Decree = Decree(4);
+
+#[test]
+fn after_the_end_it_pulls_once_per_t0_however_slowly_earlier_gaps_closed() {
+    let pulls_in_16_t0 = |ending| {
+        let mut learner = LateLearner::new();
+        let t0 = learner.t0();
+        let pace = &mut learner.node.replica.protocols.transfer.pace;
+        pace.answered(Time(0), Time(0) + t0 * 4);
+        let certificate = learner.certificate(Digest::ZERO, ending);
+        learner.node.receive(0, Message::Certificate(certificate));
+        learner.pass(t0 * 16);
+        let (pulls, refused) = learner.node.take_notes();
+        assert_eq!(refused, []);
+        pulls
+    };
+    let ending = Ending {
+        end: END,
+        next: Digest::ZERO,
+    };
+    assert_eq!(pulls_in_16_t0(Ending::OPEN), 4);
+    assert_eq!(pulls_in_16_t0(ending), 16);
+}
+
+/// Node 1 is silent, so only node 0 is known to have the state. Nodes wait 16 T0 for progress.
+#[test]
+fn a_needed_learner_keeps_its_state_while_it_executes() {
+    for (executes, has_state) in [(true, true), (false, false)] {
+        let mut learner = LateLearner::new();
+        learner.learn_the_end();
+        for decree in (1..=END.0).map(Decree) {
+            learner.pass(learner.t0() * 10);
+            if executes {
+                learner.execute(decree);
+            }
+        }
+        learner.pass(learner.t0() * 2);
+        assert_eq!(learner.goes_on_with_state(), Some(has_state));
+    }
+}
+
+/// Node 2 of three in mode `crash`. It counts its pulls, and nobody answers them.
+struct LateLearner {
+    node: TestNode<usize>,
+}
+
+impl LateLearner {
+    fn new() -> LateLearner {
+        let limits = Limits {
+            window: 2 * END.0,
+            checkpoint_every: END.0,
+            ..Limits::default()
+        };
+        let configuration = Arc::new(cluster(FaultModel::Crash, 1, Admission::Link, limits));
+        let replica = Replica::new(setup(&configuration, 2)).unwrap();
+        let node = TestNode::new(replica, |pulls: &mut usize, effect| {
+            *pulls += usize::from(matches!(effect, Effect::Send(_, Message::Pull { .. })));
+        });
+        LateLearner { node }
+    }
+
+    fn t0(&self) -> Duration {
+        self.node.replica.member.t0()
+    }
+
+    fn pass(&mut self, lasting: Duration) {
+        let until = self.node.now + lasting;
+        self.node.step(Input::Tick);
+        while self.node.now < until {
+            self.node.now = self.node.now + self.t0() / 8;
+            self.node.step(Input::Tick);
+        }
+    }
+
+    /// Node 0 sends all decrees, and the birth of an epoch with the same members.
+    fn learn_the_end(&mut self) {
+        let configuration = Arc::clone(&self.node.replica.member.configuration);
+        let batch = Batch::noop(&configuration.scope());
+        let value = batch.value();
+        for decree in (1..=END.0).map(Decree) {
+            let pulled = Message::Pulled {
+                first: decree,
+                values: Values::new(&value.0.0).unwrap(),
+            };
+            let fetched = Message::Fetched {
+                decree,
+                value,
+                body: batch.body().clone(),
+            };
+            self.node.receive(0, pulled);
+            self.node.receive(0, fetched);
+            self.node.step(Input::Tick);
+        }
+        let ordering = &self.node.replica.protocols.ordering;
+        assert_eq!(ordering.learned(), END);
+        let chain = ordering.learner.as_ref().unwrap().chain();
+        let successor = Successor::of(&configuration, vec![String::new(); 3], NodeId(0));
+        let next = NextEpoch::new(END, successor.to_bytes().into(), END);
+        let birth = Birth {
+            epoch: configuration.epoch(),
+            certificate: self.certificate(chain, next.ending),
+            successor: next.successor,
+        };
+        let ack = Message::Ack {
+            learned: END,
+            time: Timestamp::NONE,
+        };
+        self.node.receive(0, ack);
+        self.node.receive(0, Message::Birth(Box::new(birth)));
+        assert_eq!(self.node.take_notes().1, []);
+    }
+
+    fn execute(&mut self, decree: Decree) {
+        let mut replies = Replies::default();
+        replies.seal(&self.node.replica.member.scope);
+        self.node.step(Input::Executed {
+            decree,
+            replies: &replies,
+            results: Digest::ZERO,
+            imaged: false,
+        });
+    }
+
+    /// None while it stays in the old epoch.
+    fn goes_on_with_state(&self) -> Option<bool> {
+        let mut asked = self.node.recorder.asked.iter();
+        asked.find_map(|question| match question {
+            Question::Succeed(end) => Some(end.has_state),
+            _ => None,
+        })
+    }
+
+    /// Nodes 0 and 1 certify [`END`]. In mode `crash` they sign only the end of an epoch.
+    fn certificate(&self, chain: Digest, ending: Ending) -> Certificate {
+        let checkpoint = Checkpoint {
+            decree: END,
+            chain,
+            ending,
+            results: Digest::ZERO,
+        };
+        let scope = &self.node.replica.member.scope;
+        let signatures = [0, 1].map(|node: u8| CheckpointSignature {
+            learner: NodeId(node.into()),
+            results: checkpoint.results,
+            signature: match ending.is_at(END) {
+                true => sign(scope, node, checkpoint).signed().signature,
+                false => Signature([0; 64]),
+            },
+        });
+        Certificate {
+            decree: END,
+            chain,
+            ending,
+            signatures: signatures.to_vec(),
+        }
+    }
+}
