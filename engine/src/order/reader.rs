@@ -274,3 +274,7 @@ impl Reader {
         Err(Missing::Gone { kept_from })
     }
 }
+
+#[cfg(test)]
+#[path = "reader_tests.rs"]
+mod tests;

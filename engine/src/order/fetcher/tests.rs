@@ -1,5 +1,7 @@
 //! The fetcher on a modelled link, in virtual time. All sources share the link's rate.
 
+mod slow_sources;
+
 use std::sync::Arc;
 
 use super::*;
@@ -95,8 +97,8 @@ struct Link {
     round_trip: Duration,
     bytes_per_s: usize,
     lie: Lie,
-    /// The round trip that the fetcher has measured before.
-    surveyed: Duration,
+    /// The round trips that the fetcher has measured before.
+    surveyed: Vec<(NodeId, Duration)>,
     /// Every nth answer of each source is lost.
     loses_every: usize,
     now: Time,
@@ -116,7 +118,10 @@ impl Link {
             round_trip: MS * round_trip_ms,
             bytes_per_s,
             lie: Lie::None,
-            surveyed: MS * round_trip_ms,
+            surveyed: vec![
+                (NodeId(1), MS * round_trip_ms),
+                (NodeId(2), MS * round_trip_ms),
+            ],
             loses_every: usize::MAX,
             now: Time(0),
             free_at: Time(0),
@@ -127,11 +132,21 @@ impl Link {
         }
     }
 
+    /// In mode `crash` a survey ends with the first answer. This source has sent it.
+    fn in_mode_crash(self, surveyed: (NodeId, Duration)) -> Link {
+        let epoch = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+        Link {
+            view: (Arc::new(epoch), NodeId(0)),
+            surveyed: vec![surveyed],
+            ..self
+        }
+    }
+
     /// Fetches all items within the bounds of memory, and returns the bytes a second.
     fn rate(&mut self, bounds: Bounds) -> usize {
         let (items, nodes) = (self.items.clone(), self.view.0.learners());
         let (mut fetcher, mut got) = (Fetcher::new(0, 0, bounds), Vec::new());
-        fetcher.on_round_trips(&[1, 2].map(|node| (NodeId(node), self.surveyed)));
+        fetcher.on_round_trips(&self.surveyed);
         let piece = items.0.iter().copied().fold(PIECE_BYTES_MAX, usize::max) + MB / 2;
         while fetcher.next() < items.end() {
             match fetcher.step(self, nodes, &items) {
@@ -285,7 +300,7 @@ fn it_fills_a_narrow_link_without_a_long_queue() {
 #[test]
 fn it_fills_a_link_that_has_become_longer() {
     let mut link = Link::new(&orders(300 * MB)[0].1, 240, 1000 * MB);
-    link.surveyed = MS;
+    link.surveyed = vec![(NodeId(1), MS), (NodeId(2), MS)];
     let rate = link.rate(Bounds::CLIENT);
     assert!(rate > 20 * MB, "{rate}");
 }
