@@ -400,3 +400,20 @@ fn a_session_is_claimed_when_it_opens_on_a_new_link_and_with_a_retry() {
     while !client.pass().iter().any(|sent| sent.retry) {}
     assert_eq!(client.sink.claims, [learners]);
 }
+
+/// Node 1 claims regency 1, and then loses its disk. No other node has heard of that regency.
+#[test]
+fn a_client_gives_up_a_regency_that_no_node_remembers() {
+    let mut client = TestClient::with(FaultModel::Crash, Admission::Link, |_| {});
+    client.open_session();
+    client.status(1, 1, 0);
+    let seq = client.call(b"incr", 5);
+    assert_eq!(client.flush()[0].to, [1]);
+
+    client.status(1, 0, 0);
+    let again = client.flush();
+    let reaches_leader = |sent: &SentRequest| sent.seq == seq && sent.to.contains(&0);
+    assert!(again.iter().any(reaches_leader), "{again:?}");
+    client.call(b"incr", 6);
+    assert_eq!(client.gathered()[0].to, [0]);
+}
