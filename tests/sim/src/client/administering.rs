@@ -1,5 +1,6 @@
 //! The requests of an admin or a new node. After any failure, the newest one is sent again.
 
+use twostep_engine::__private::mark_if;
 use twostep_engine::client::{SessionHandle, call_history};
 use twostep_engine::types::Time;
 
@@ -34,6 +35,9 @@ impl SimClient {
     pub(super) fn end_change(&mut self, token: u64, end: &call_history::End) {
         self.changes.remove(&token);
         if !matches!(end, call_history::End::Committed { .. }) {
+            mark_if("older of two unanswered changes not repeated", || {
+                self.change.is_none() && self.changes.last() > Some(&token)
+            });
             self.repeat_change();
         }
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use twostep_engine::__private::mark_if;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::machine::JournalState;
 use twostep_engine::message::wire::Bounds;
@@ -179,10 +180,14 @@ impl World<'_> {
         // A dead node never learns that admins have replaced it.
         let is_replaced =
             |other| !self.is_correct(other) && !self.configuration.nodes().contains(other);
-        self.nodes[node].is_up
+        let is_stranded = self.nodes[node].is_up
             && known
                 .iter()
-                .all(|other| has_left(other) || is_replaced(other))
+                .all(|other| has_left(other) || is_replaced(other));
+        mark_if("operator helps past a dead and replaced peer", || {
+            is_stranded && !known.iter().all(has_left)
+        });
+        is_stranded
     }
 
     /// Its operator brings it the next birth, as `twostep join --from` does.

@@ -55,9 +55,11 @@ impl World<'_> {
         self.write_and_die(random)?;
         let until = self.now + self.progress_bound() + self.rest_bound();
         self.read_afresh(until)?;
-        let needed = self
-            .last_unprovable_gap(needed.0)
-            .map_or(needed, Decree::next);
+        let gap = self.last_unprovable_gap(needed.0);
+        mark_if("unprovable decree not owed to the last follower", || {
+            gap.is_some_and(|gap| gap <= self.answered)
+        });
+        let needed = gap.map_or(needed, Decree::next);
         self.follow_afresh(needed..=self.answered, until + self.repair_bound(), random)
     }
 

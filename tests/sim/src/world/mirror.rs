@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use twostep_engine::__private::Saving;
 use twostep_engine::__private::order::{Tail, TailStep};
+use twostep_engine::__private::{Saving, mark_if};
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::execution::state_machine::StateMachine;
@@ -414,6 +414,7 @@ impl World<'_> {
             mirror.durable = mirror.replay.executor.executed();
             self.move_mirror(mirror);
             self.reached.note("mirror fetched a snapshot");
+            mark_if("late mirror fetched a snapshot", || mirror.is_late);
         }
         Ok(())
     }

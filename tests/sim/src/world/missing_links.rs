@@ -121,3 +121,41 @@ impl World<'_> {
             + Duration::from_nanos(work_ns)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::quorum::FaultModel;
+
+    use super::*;
+    use crate::factory::Honest;
+    use crate::network::End;
+    use crate::scenario::Scenario;
+    use crate::testing::UNIT_NS;
+    use crate::topology::Topology;
+    use crate::world::Intercept;
+
+    /// Client 1 holds its calls back, as a lying client may. They end while client 0 is timed.
+    #[test]
+    fn the_slow_calls_of_another_client_are_not_blamed_on_a_missing_link() {
+        let mut scenario = Scenario::unit(FaultModel::Crash, 1, Topology::Shared, UNIT_NS);
+        scenario.clients.count = 2;
+        scenario.clients.pipeline = 16;
+        let mut world = World::new(scenario, 1, &Honest, false);
+        world.set_clients_busy(false);
+        assert_eq!(world.run(world.second(), World::sessions_open), Ok(true));
+        world.add_intercept(Intercept {
+            from: vec![End::Client(1)],
+            to: world.configuration.nodes().iter().map(End::Node).collect(),
+            kind: "Submit".to_owned(),
+            times: u32::MAX,
+            copies: 0,
+        });
+        world.ask(1, 16);
+        world.run(world.second(), |_| false).unwrap();
+        assert_eq!(world.unresolved(), 16);
+        world.clear_intercepts();
+
+        assert_eq!(world.find_costly_link(1), Ok(None));
+        assert_eq!(world.committed, 16 + CALLS as u64);
+    }
+}

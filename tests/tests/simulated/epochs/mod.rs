@@ -2,6 +2,7 @@
 
 mod absent;
 mod clients;
+mod idle;
 mod power_cuts;
 mod reads;
 mod wrong_rules;

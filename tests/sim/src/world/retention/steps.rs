@@ -1,5 +1,6 @@
 //! What an operator does that could shorten the retention: wrong options, and wrong clocks.
 
+use twostep_engine::__private::mark;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet};
 
@@ -97,6 +98,7 @@ impl World<'_> {
                 if self.scenario.model == FaultModel::Lean {
                     // The nodes hear each other's clocks before an operator can act. A shorter jump of
                     // more than f clocks may stall this mode (epochs.md section 11).
+                    mark("operator waits before it sets the time back");
                     self.while_idle(|world| world.run_for(world.second(), |_| false))?;
                 }
                 let mut now = self.wall_clock(learners[0]);
