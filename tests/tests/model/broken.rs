@@ -12,102 +12,110 @@ use twostep_sim::rules::{
 use twostep_sim::testing::{crash, fab};
 
 use super::decree::{OneDecree, REDUCED, Reduction};
-use super::form::full;
+use super::form::{Form, test_both_forms};
 use super::properties::{AGREEMENT, NEVER_STUCK};
 use super::search::{must_find, search};
 
 /// The property must be violated with two regencies, and in the full form also with three.
 #[track_caller]
-fn violates(property: &'static str, name: &str, quorums: Quorums, rules: RuleSet) -> usize {
-    if full() {
+fn violates(
+    form: Form,
+    property: &'static str,
+    name: &str,
+    quorums: Quorums,
+    rules: RuleSet,
+) -> usize {
+    if form == Form::Full {
         must_find(name, &OneDecree::new(quorums, rules, 3), property);
     }
     must_find(name, &OneDecree::new(quorums, rules, 2), property)
 }
 
 #[track_caller]
-fn breaks(name: &str, quorums: Quorums, rules: RuleSet) -> usize {
-    violates(AGREEMENT, name, quorums, rules)
+fn breaks(form: Form, name: &str, quorums: Quorums, rules: RuleSet) -> usize {
+    violates(form, AGREEMENT, name, quorums, rules)
 }
 
-#[test]
-fn s1_a_report_of_no_vote_that_does_not_promise() {
+fn s1_a_report_of_no_vote_that_does_not_promise(form: Form) {
     let name = "S1, the literal rule (i)";
-    assert_eq!(breaks(name, fab(1), S1_LITERAL), 12);
+    assert_eq!(breaks(form, name, fab(1), S1_LITERAL), 12);
 }
 
-#[test]
-fn s3_a_voucher_with_a_repeated_signer() {
+fn s3_a_voucher_with_a_repeated_signer(form: Form) {
     assert_eq!(
-        breaks("S3, repeated signers", fab(1), S3_REPEATED_SIGNER),
+        breaks(form, "S3, repeated signers", fab(1), S3_REPEATED_SIGNER),
         8
     );
 }
 
-#[test]
-fn s6_a_learner_that_adds_across_regencies() {
-    breaks("S6, votes of different psn added", fab(1), S6_ANY_REGENCY);
+fn s6_a_learner_that_adds_across_regencies(form: Form) {
+    breaks(
+        form,
+        "S6, votes of different psn added",
+        fab(1),
+        S6_ANY_REGENCY,
+    );
 }
 
-#[test]
-fn s7_a_voucher_that_counts_pairs() {
+fn s7_a_voucher_that_counts_pairs(form: Form) {
     let model = |regencies| OneDecree::new(fab(1), S7_PAIRS, regencies);
     let name = "S7, pairs of value and psn counted";
     let found = search(name, &model(2), AGREEMENT);
     assert!(found.is_none(), "two are too few");
-    if full() {
+    if form == Form::Full {
         must_find(name, &model(3), AGREEMENT);
     }
 }
 
-#[test]
-fn votes_below_the_promise() {
-    breaks("votes below the promise", fab(1), ACCEPT_BELOW_PROMISE);
+fn votes_below_the_promise(form: Form) {
     breaks(
+        form,
+        "votes below the promise",
+        fab(1),
+        ACCEPT_BELOW_PROMISE,
+    );
+    breaks(
+        form,
         "mode C, votes below the promise",
         crash(1),
         ACCEPT_BELOW_PROMISE,
     );
 }
 
-#[test]
-fn votes_against_the_plan() {
-    breaks("votes against the plan", fab(1), WITHOUT_PLAN);
+fn votes_against_the_plan(form: Form) {
+    breaks(form, "votes against the plan", fab(1), WITHOUT_PLAN);
 }
 
-#[test]
-fn two_votes_in_one_regency() {
-    breaks("two votes in one regency", fab(1), SECOND_VOTE);
+fn two_votes_in_one_regency(form: Form) {
+    breaks(form, "two votes in one regency", fab(1), SECOND_VOTE);
 }
 
-#[test]
-fn learners_that_believe_one_vote_less() {
-    breaks("one vote less decides", fab(1), LEARN_QUORUM_LESS_ONE);
+fn learners_that_believe_one_vote_less(form: Form) {
+    breaks(form, "one vote less decides", fab(1), LEARN_QUORUM_LESS_ONE);
     breaks(
+        form,
         "mode C, one vote less decides",
         crash(1),
         LEARN_QUORUM_LESS_ONE,
     );
 }
 
-#[test]
-fn one_more_or_one_less_to_bind() {
+fn one_more_or_one_less_to_bind(form: Form) {
     for must in [2, 4] {
         let name = format!("{must} equal reports bind instead of 3");
-        breaks(&name, Quorums { must, ..fab(1) }, RIGHT);
+        breaks(form, &name, Quorums { must, ..fab(1) }, RIGHT);
     }
 }
 
 /// Neither the normal binding number is safe, nor the one that m − 2f would give.
-#[test]
-fn vouchers_of_4f_reports() {
+fn vouchers_of_4f_reports(form: Form) {
     let fewer = Quorums {
         report: 4,
         ..fab(1)
     };
     for must in [3, 2] {
         let name = format!("vouchers of 4f reports, where {must} equal ones bind");
-        breaks(&name, Quorums { must, ..fewer }, RIGHT);
+        breaks(form, &name, Quorums { must, ..fewer }, RIGHT);
     }
 }
 
@@ -123,11 +131,10 @@ fn five(must: usize) -> Quorums {
 }
 
 /// No binding number makes five acceptors safe, so 5f+1 is tight.
-#[test]
-fn five_acceptors() {
+fn five_acceptors(form: Form) {
     for must in 1..=4 {
         let name = format!("five acceptors, where {must} equal reports bind");
-        breaks(&name, five(must), RIGHT);
+        breaks(form, &name, five(must), RIGHT);
     }
 }
 
@@ -142,19 +149,17 @@ fn five_acceptors_with_plans_kept() {
 }
 
 /// The search for stuck states finds one too.
-#[test]
-fn acceptors_that_never_change_their_vote() {
+fn acceptors_that_never_change_their_vote(form: Form) {
     let name = "acceptors that stay with their first vote";
-    violates(NEVER_STUCK, name, fab(1), STUBBORN);
+    violates(form, NEVER_STUCK, name, fab(1), STUBBORN);
 }
 
-#[test]
-fn crash_with_vouchers_of_f_reports() {
+fn crash_with_vouchers_of_f_reports(form: Form) {
     let quorums = Quorums {
         report: 1,
         ..crash(1)
     };
-    breaks("mode C, vouchers of f reports", quorums, RIGHT);
+    breaks(form, "mode C, vouchers of f reports", quorums, RIGHT);
 }
 
 #[test]
@@ -165,3 +170,19 @@ fn crash_that_selects_the_lowest_psn() {
     assert!(found.is_none(), "two are too few");
     must_find(name, &model(3), AGREEMENT);
 }
+
+test_both_forms!(
+    s1_a_report_of_no_vote_that_does_not_promise,
+    s3_a_voucher_with_a_repeated_signer,
+    s6_a_learner_that_adds_across_regencies,
+    s7_a_voucher_that_counts_pairs,
+    votes_below_the_promise,
+    votes_against_the_plan,
+    two_votes_in_one_regency,
+    learners_that_believe_one_vote_less,
+    one_more_or_one_less_to_bind,
+    vouchers_of_4f_reports,
+    five_acceptors,
+    acceptors_that_never_change_their_vote,
+    crash_with_vouchers_of_f_reports,
+);

@@ -1,23 +1,44 @@
-//! Which form runs, and where its figures are printed.
+//! The two sizes of a search. The full one takes too long for each change.
 
-use std::io::Write as _;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    Small,
+    Full,
+}
 
-/// Whether the full form runs: in a release build, unless `TWOSTEP_MODEL` says `full` or `small`.
-pub fn full() -> bool {
-    match std::env::var("TWOSTEP_MODEL").as_deref() {
-        Ok("full") => true,
-        Ok("small") => false,
-        Ok(unknown) => panic!("TWOSTEP_MODEL is {unknown:?}; it must be \"full\" or \"small\""),
-        Err(_) => !cfg!(debug_assertions),
+impl Form {
+    pub fn pick<T>(self, small: T, full: T) -> T {
+        match self {
+            Form::Small => small,
+            Form::Full => full,
+        }
     }
 }
 
-/// Prints figures and traces. The full form is run to be read, so there the test harness does not
-/// capture them.
-pub fn print_figures(text: &str) {
-    if full() {
-        writeln!(std::io::stdout().lock(), "{text}").expect("the figures are printed");
-    } else {
-        println!("{text}");
-    }
+/// Makes the tests `small::NAME` and `full::NAME` of each function that takes a [`Form`]. Attributes
+/// go to the small one. The compiler reports a function that the list lacks as unused.
+macro_rules! test_both_forms {
+    ($($(#[$attribute:meta])* $search:ident),+ $(,)?) => {
+        mod small {
+            $(
+                #[test]
+                $(#[$attribute])*
+                fn $search() {
+                    super::$search($crate::form::Form::Small);
+                }
+            )+
+        }
+
+        mod full {
+            $(
+                #[test]
+                #[ignore = "full model"]
+                fn $search() {
+                    super::$search($crate::form::Form::Full);
+                }
+            )+
+        }
+    };
 }
+
+pub(crate) use test_both_forms;

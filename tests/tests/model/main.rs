@@ -6,12 +6,12 @@
 //! [`Quorums`]. Wrong versions of them are in [`twostep_sim::rules`]. The checker is stateright.
 //!
 //! ```text
-//! cargo test -p twostep-tests --release --test model           the full form: minutes, prints figures and traces
-//! cargo test -p twostep-tests --test model -- --nocapture      the small form: two regencies, seconds
+//! cargo test --workspace --test model                       the small form: seconds
+//! cargo test --workspace --test model -- --ignored full::   the full form: minutes
 //! ```
-//! `TWOSTEP_MODEL=full` or `small` overrides the build. The full form adds the third regency of
-//! mode `fab`, the fourth of modes `crash` and `lean`, f = 2 in mode `lean`, and S7, which needs
-//! three.
+//! `--nocapture` prints figures and traces. The full form adds the third regency of mode `fab`, the
+//! fourth of modes `crash` and `lean`, two lying leaders among nine nodes, and S7, which needs three
+//! regencies.
 //!
 //! Mode `lean` has a model of its own in `model/lean/`, described in `model/lean/decree.rs`.
 //! Another one, `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes

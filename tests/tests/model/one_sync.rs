@@ -6,7 +6,7 @@ use twostep_sim::testing::{crash, fab, lean};
 use super::acceptor::Acceptor;
 use super::decree::{self, Step};
 use super::forgetful::{Condition, Forgetful, Leaders, ONE_VALUE};
-use super::form::full;
+use super::form::{Form, test_both_forms};
 use super::lean::decree::{self as lean_decree, Leader};
 use super::properties::AGREEMENT;
 use super::search::{holds, must_find, search};
@@ -109,9 +109,8 @@ fn in_crash(regencies: u8, left_out: Option<Condition>) -> Forgetful<decree::One
     Forgetful { model, left_out }
 }
 
-#[test]
-fn it_is_safe_in_mode_lean_with_every_order_of_leaders() {
-    let (regencies, expected) = if full() { (3, 1_326_362) } else { (2, 5202) };
+fn it_is_safe_in_mode_lean_with_every_order_of_leaders(form: Form) {
+    let (regencies, expected) = form.pick((2, 5202), (3, 1_326_362));
     let states = super::lean::safe::orders(regencies).map(|leaders| {
         let name = format!("mode L, leaders {leaders:?} that forget");
         holds(&name, in_lean(&leaders, None))
@@ -119,13 +118,8 @@ fn it_is_safe_in_mode_lean_with_every_order_of_leaders() {
     assert_eq!(states.sum::<usize>(), expected);
 }
 
-#[test]
-fn it_is_safe_in_modes_fab_and_crash() {
-    let (regencies, expected) = if full() {
-        (3, [463_232, 1_835_520])
-    } else {
-        (2, [2476, 33_168])
-    };
+fn it_is_safe_in_modes_fab_and_crash(form: Form) {
+    let (regencies, expected) = form.pick((2, [2476, 33_168]), (3, [463_232, 1_835_520]));
     let states = [
         holds("mode F, leaders that forget", in_fab(regencies, None)),
         holds("mode C, leaders that forget", in_crash(regencies + 1, None)),
@@ -133,8 +127,7 @@ fn it_is_safe_in_modes_fab_and_crash() {
     assert_eq!(states, expected);
 }
 
-#[test]
-fn each_condition_is_needed_in_mode_lean() {
+fn each_condition_is_needed_in_mode_lean(form: Form) {
     let leaders = [Leader::Correct; 3];
     for condition in [
         Condition::LeadFirst,
@@ -145,7 +138,7 @@ fn each_condition_is_needed_in_mode_lean() {
         must_find(&format!("mode L without {condition:?}"), &model, AGREEMENT);
     }
     let model = in_lean(&leaders, Some(Condition::VoucherFirst));
-    let property = if full() { AGREEMENT } else { ONE_VALUE };
+    let property = form.pick(ONE_VALUE, AGREEMENT);
     must_find("mode L without VoucherFirst", &model, property);
 }
 
@@ -179,3 +172,9 @@ fn each_condition_is_needed_in_mode_fab() {
         assert!(search(&name, &model, AGREEMENT).is_none());
     }
 }
+
+test_both_forms!(
+    it_is_safe_in_mode_lean_with_every_order_of_leaders,
+    it_is_safe_in_modes_fab_and_crash,
+    each_condition_is_needed_in_mode_lean,
+);

@@ -18,7 +18,7 @@ use twostep_engine::quorum::Quorums;
 use twostep_engine::types::Regency;
 use twostep_sim::testing::fab;
 
-use super::form::{full, print_figures};
+use super::form::{Form, test_both_forms};
 
 const PROPOSERS: usize = 4;
 const LIAR: usize = 3;
@@ -262,8 +262,8 @@ impl RegencyVotes {
     }
 }
 
-fn walk(rule: Rule, liar: bool) -> Result<usize, String> {
-    let regencies = if full() { 3 } else { 2 };
+fn walk(form: Form, rule: Rule, liar: bool) -> Result<usize, String> {
+    let regencies = form.pick(2, 3);
     let model = RegencyVotes {
         rule,
         liar,
@@ -272,41 +272,42 @@ fn walk(rule: Rule, liar: bool) -> Result<usize, String> {
     model.walk()
 }
 
-#[test]
-fn a_node_without_its_disk_keeps_its_promises_and_is_not_kept_out() {
+fn a_node_without_its_disk_keeps_its_promises_and_is_not_kept_out(form: Form) {
     for liar in [false, true] {
-        let states = walk(RIGHT, liar).expect("no state is wrong");
-        print_figures(&format!(
-            "votes for regencies, liar: {liar}: {states} states"
-        ));
+        let states = walk(form, RIGHT, liar).expect("no state is wrong");
+        println!("votes for regencies, liar: {liar}: {states} states");
     }
 }
 
-#[test]
-fn a_floor_that_one_vote_sets_keeps_nodes_out() {
+fn a_floor_that_one_vote_sets_keeps_nodes_out(form: Form) {
     let floor = |_: &Quorums, _, voted: &mut [Regency]| *voted.iter().max().expect("answers");
     for liar in [false, true] {
-        let wrong = walk(Rule { floor, ..RIGHT }, liar).expect_err("it is wrong");
+        let wrong = walk(form, Rule { floor, ..RIGHT }, liar).expect_err("it is wrong");
         assert!(wrong.starts_with("it is kept out"), "{wrong}");
     }
 }
 
-#[test]
-fn a_floor_that_too_few_deny_breaks_promises() {
+fn a_floor_that_too_few_deny_breaks_promises(form: Form) {
     let floor = |quorums: &Quorums, _, voted: &mut [Regency]| {
         voted.sort_unstable();
         voted[2 * quorums.f - 1]
     };
-    let wrong = walk(Rule { floor, ..RIGHT }, true).expect_err("it is wrong");
+    let wrong = walk(form, Rule { floor, ..RIGHT }, true).expect_err("it is wrong");
     assert!(wrong.starts_with("it breaks its promise"), "{wrong}");
 }
 
-#[test]
-fn a_proposer_that_returns_without_a_vote_denies_its_old_one() {
+fn a_proposer_that_returns_without_a_vote_denies_its_old_one(form: Form) {
     let rule = Rule {
         votes_for_next: false,
         ..RIGHT
     };
-    let wrong = walk(rule, false).expect_err("it is wrong");
+    let wrong = walk(form, rule, false).expect_err("it is wrong");
     assert!(wrong.starts_with("it denies its vote"), "{wrong}");
 }
+
+test_both_forms!(
+    a_node_without_its_disk_keeps_its_promises_and_is_not_kept_out,
+    a_floor_that_one_vote_sets_keeps_nodes_out,
+    a_floor_that_too_few_deny_breaks_promises,
+    a_proposer_that_returns_without_a_vote_denies_its_old_one,
+);

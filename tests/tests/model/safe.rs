@@ -16,7 +16,7 @@ use twostep_sim::rules::RIGHT;
 use twostep_sim::testing::{crash, fab};
 
 use super::decree::{OneDecree, REDUCED, Reduction, State};
-use super::form::{full, print_figures};
+use super::form::{Form, test_both_forms};
 use super::search::holds;
 use super::walk::{exchanged, orders, walk, without_plans};
 
@@ -27,11 +27,10 @@ fn standard(quorums: Quorums, regencies: u8) -> OneDecree {
 /// protocol.md section 3 counts 352,289 states with three regencies. Its count takes a state and
 /// the same state with A and B exchanged for one: of 703,700 states, those that equal their own
 /// exchange (878) are counted whole and all others in pairs.
-#[test]
-fn fab_with_two_and_three_regencies() {
-    agree("mode F, n=6, two regencies", 2, 2_464, 1_254);
-    if full() {
-        agree("mode F, n=6, three regencies", 3, 703_700, 352_289);
+fn fab_with_two_and_three_regencies(form: Form) {
+    match form {
+        Form::Small => agree("mode F, n=6, two regencies", 2, 2_464, 1_254),
+        Form::Full => agree("mode F, n=6, three regencies", 3, 703_700, 352_289),
     }
 }
 
@@ -42,9 +41,7 @@ fn agree(name: &str, regencies: u8, states: usize, classes: usize) {
     assert_eq!(walked.len(), states, "no fingerprints collided");
     let own = |state: &&State| exchanged((**state).clone()) == **state;
     let counted = (states + walked.iter().filter(own).count()) / 2;
-    print_figures(&format!(
-        "{name}: {counted} states up to exchange of A and B"
-    ));
+    println!("{name}: {counted} states up to exchange of A and B");
     assert_eq!(counted, classes);
 }
 
@@ -61,14 +58,11 @@ fn fab_with_three_values() {
     holds("mode F, n=6, two regencies, three values", model);
 }
 
-#[test]
-fn crash_with_three_and_four_regencies() {
-    let states = holds("mode C, n=3, three regencies", standard(crash(1), 3));
-    assert_eq!(states, 4_146);
-    if full() {
-        let states = holds("mode C, n=3, four regencies", standard(crash(1), 4));
-        assert_eq!(states, 114_720);
-    }
+fn crash_with_three_and_four_regencies(form: Form) {
+    let regencies = form.pick(3, 4);
+    let name = format!("mode C, n=3, {regencies} regencies");
+    let states = holds(&name, standard(crash(1), regencies));
+    assert_eq!(states, form.pick(4_146, 114_720));
 }
 
 #[test]
@@ -106,3 +100,8 @@ fn merging_voucher_and_proposal_loses_nothing() {
     let apart: HashSet<State> = walk(&model()).into_iter().map(without_plans).collect();
     assert_eq!(apart, walk(&standard(fab(1), 2)));
 }
+
+test_both_forms!(
+    fab_with_two_and_three_regencies,
+    crash_with_three_and_four_regencies,
+);

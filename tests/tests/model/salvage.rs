@@ -13,7 +13,7 @@ use twostep_sim::testing::{crash, fab, lean};
 
 use super::acceptor::Vote;
 use super::decree::OneDecree;
-use super::form::{full, print_figures};
+use super::form::{Form, test_both_forms};
 use super::lean::decree::{Leader, OneDecree as LeanDecree};
 use super::lean::safe::orders;
 use super::learners::Voter;
@@ -60,11 +60,11 @@ impl Disasters {
             }));
         }
         let Quorums { model, f, .. } = quorums;
-        print_figures(&format!(
+        println!(
             "salvage, {model}, f={f}: {} states, {} disasters",
             seen.len(),
             all.len()
-        ));
+        );
         Disasters { quorums, all }
     }
 
@@ -123,28 +123,25 @@ impl Disasters {
     }
 }
 
-fn regencies() -> u8 {
-    if full() { 3 } else { 2 }
+fn regencies(form: Form) -> u8 {
+    form.pick(2, 3)
 }
 
 fn classic(quorums: Quorums, regencies: u8) -> Disasters {
     Disasters::of(quorums, &OneDecree::new(quorums, RIGHT, regencies))
 }
 
-#[test]
-fn mode_crash_settles_each_decree() {
+fn mode_crash_settles_each_decree(form: Form) {
     assert!(!classic(crash(1), 3).check());
-    assert!(!classic(crash(2), regencies()).check());
+    assert!(!classic(crash(2), regencies(form)).check());
 }
 
-#[test]
-fn mode_fab_loses_nothing_and_may_need_a_choice() {
-    assert!(classic(fab(1), regencies()).check());
+fn mode_fab_loses_nothing_and_may_need_a_choice(form: Form) {
+    assert!(classic(fab(1), regencies(form)).check());
 }
 
-#[test]
-fn mode_lean_needs_a_choice_only_after_a_lying_leader() {
-    for leaders in orders(regencies().into()) {
+fn mode_lean_needs_a_choice_only_after_a_lying_leader(form: Form) {
+    for leaders in orders(regencies(form).into()) {
         let disasters = Disasters::of(lean(1), &LeanDecree::new(lean(1), &leaders));
         assert_eq!(
             disasters.check(),
@@ -152,7 +149,7 @@ fn mode_lean_needs_a_choice_only_after_a_lying_leader() {
             "{leaders:?}"
         );
     }
-    let leaders = vec![Leader::Lying; usize::from(regencies()) - 1];
+    let leaders = vec![Leader::Lying; usize::from(regencies(form)) - 1];
     assert!(Disasters::of(lean(2), &LeanDecree::new(lean(2), &leaders)).check());
 }
 
@@ -176,3 +173,9 @@ fn simpler_rules_lose_acknowledged_values() {
     }
     assert!(lean.loses(newest, 2) && fab.loses(newest, 2));
 }
+
+test_both_forms!(
+    mode_crash_settles_each_decree,
+    mode_fab_loses_nothing_and_may_need_a_choice,
+    mode_lean_needs_a_choice_only_after_a_lying_leader,
+);

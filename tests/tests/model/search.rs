@@ -8,7 +8,6 @@ use std::time::Instant;
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path};
 
 use super::counterexample::explain;
-use super::form::print_figures;
 use super::properties::{AGREEMENT, DecreeModel};
 
 /// A model that stateright can search.
@@ -63,10 +62,10 @@ pub fn holds(name: &str, model: impl Searchable) -> usize {
     checker.assert_properties();
     let states = checker.unique_state_count();
     let steps = checker.max_depth() - 1;
-    print_figures(&format!(
+    println!(
         "{name}: {states} states, at most {steps} steps deep: all properties hold ({:.1?})",
         start.elapsed()
-    ));
+    );
     states
 }
 
@@ -102,9 +101,9 @@ pub fn search<M: Searchable + Clone>(
     let steps = depth - 1;
     let trace = model.explain(path);
     let (size, took) = (model.size(), start.elapsed());
-    print_figures(&format!(
+    println!(
         "violated: {property}: {name}, {size}: {steps} steps; {states} states, {took:.1?}\n{trace}"
-    ));
+    );
     Some(Violation { steps, trace })
 }
 

@@ -15,7 +15,7 @@ use twostep_sim::testing::{fab, lean};
 
 use super::acceptor::ModelValue;
 use super::decree;
-use super::form::full;
+use super::form::{Form, test_both_forms};
 use super::lean::decree::{self as lean_decree, Leader};
 use super::learners::Voter;
 use super::properties::DecreeModel;
@@ -256,28 +256,28 @@ fn in_fab(left_out: Option<Condition>) -> TwoDecrees<decree::OneDecree> {
     }
 }
 
-#[test]
-fn no_answer_is_taken_back() {
-    let regencies = if full() { 3 } else { 2 };
+fn no_answer_is_taken_back(form: Form) {
+    let regencies = form.pick(2, 3);
     holds("mode lean, tentative chains", in_lean(regencies, None));
     let before_the_chain = TwoDecrees {
         is_named: false,
         ..in_lean(2, None)
     };
     holds("mode lean, a decree before the chain", before_the_chain);
-    if full() {
+    if form == Form::Full {
         holds("mode fab, tentative chains", in_fab(None));
     }
 }
 
-#[test]
-fn each_condition_is_needed() {
+fn each_condition_is_needed(form: Form) {
     use Condition::{Covered, Named, Quorum, SameRegency, Undone, Voted};
     for condition in [Voted, SameRegency, Undone, Named, Quorum, Covered] {
         let name = format!("tentative chains without {condition:?}");
         must_find(&name, &in_lean(2, Some(condition)), FINAL);
-        if full() {
+        if form == Form::Full {
             must_find(&name, &in_fab(Some(condition)), FINAL);
         }
     }
 }
+
+test_both_forms!(no_answer_is_taken_back, each_condition_is_needed);

@@ -11,7 +11,7 @@ use twostep_engine::quorum::Quorums;
 use twostep_engine::types::Decree;
 use twostep_sim::testing::{crash, fab, lean, limits};
 
-use super::super::form::{full, print_figures};
+use super::super::form::{Form, test_both_forms};
 use super::super::search::holds;
 use super::order::{Change, Order};
 use super::two_epochs::TwoEpochs;
@@ -40,7 +40,7 @@ fn check(name: &str, quorums: Quorums, orders: Vec<Order>) -> usize {
             states += holds(&name, TwoEpochs::new(quorums, order.clone(), staying));
         }
     }
-    print_figures(&format!("{name}: {states} states"));
+    println!("{name}: {states} states");
     states
 }
 
@@ -52,14 +52,18 @@ fn one_order_in_small_windows() {
     assert_eq!(check("mode F, K=1, W=2", fab(1), orders()), 54_396);
 }
 
-#[test]
-#[ignore = "slow"]
-fn one_order_in_larger_windows() {
+fn one_order_in_larger_windows(form: Form) {
     let orders = |changes| orders(limits(4, 2, 2), changes);
-    let all = orders(&[Change::Withdraw, Change::Ready]);
-    assert_eq!(check("mode C, K=2, W=4", crash(1), all), 738_975);
-    if full() {
+    if form == Form::Small {
+        let all = orders(&[Change::Withdraw, Change::Ready]);
+        assert_eq!(check("mode C, K=2, W=4", crash(1), all), 738_975);
+    } else {
         let withdrawn = orders(&[Change::Withdraw]);
         assert_eq!(check("mode F, K=2, W=4", fab(1), withdrawn), 9_921_310);
     }
 }
+
+test_both_forms!(
+    #[ignore = "slow"]
+    one_order_in_larger_windows,
+);

@@ -10,7 +10,7 @@ use twostep_sim::rules::{
 };
 use twostep_sim::testing::lean;
 
-use super::super::form::full;
+use super::super::form::{Form, test_both_forms};
 use super::super::properties::{AGREEMENT, NEVER_STUCK};
 use super::super::search::{must_find, search};
 use super::decree::{Check, Leader, OneDecree};
@@ -120,9 +120,7 @@ fn votes_below_the_newest_plan_that_count() {
 }
 
 /// One acceptor less than 5f−1. No binding number makes it safe.
-#[test]
-#[ignore = "slow"]
-fn one_acceptor_less() {
+fn one_acceptor_less(form: Form) {
     let bind = |f, must| {
         let acceptors = 5 * f - 2;
         let quorums = Quorums {
@@ -137,8 +135,7 @@ fn one_acceptor_less() {
     for must in 1..=2 {
         bind(1, must);
     }
-    let all = if full() { 1..=6 } else { 4..=4 };
-    for must in all {
+    for must in form.pick(4..=4, 1..=6) {
         bind(2, must);
     }
 }
@@ -162,3 +159,8 @@ fn a_second_voucher_that_a_liar_shows() {
     let model = OneDecree::with(lean(1), RIGHT, &TWO, left_out);
     must_find("anybody may show a voucher", &model, NEVER_STUCK);
 }
+
+test_both_forms!(
+    #[ignore = "slow"]
+    one_acceptor_less,
+);

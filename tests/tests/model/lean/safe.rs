@@ -5,12 +5,12 @@
 //! |---|---|
 //! | n = 4, three regencies, eight orders of leaders | 361,964 |
 //! | the same, and one value has a time far ahead | 1,324,946 |
-//! | n = 4, four regencies, lying leaders | 3,553,272 |
-//! | n = 9, two regencies, lying leaders | 295,203 |
+//! | n = 4, three and four regencies, lying leaders | 49,854 and 3,553,272 |
+//! | n = 9, two regencies, correct and lying leaders | 18,684 and 295,203 |
 
 use twostep_sim::testing::lean;
 
-use super::super::form::full;
+use super::super::form::{Form, test_both_forms};
 use super::super::search::holds;
 use super::decree::{Leader, OneDecree};
 
@@ -37,9 +37,8 @@ fn four_nodes_with_every_order_of_leaders() {
 }
 
 /// One value has a time far ahead, so correct acceptors do not vote for it before their clocks come near.
-#[test]
-fn four_nodes_with_clocks() {
-    let (regencies, expected) = if full() { (3, 1_324_946) } else { (2, 8967) };
+fn four_nodes_with_clocks(form: Form) {
+    let (regencies, expected) = form.pick((2, 8967), (3, 1_324_946));
     let states = orders(regencies).map(|leaders| {
         let name = format!("mode L with clocks, n=4, leaders {leaders:?}");
         holds(&name, OneDecree::new(lean(1), &leaders).with_clocks())
@@ -48,20 +47,23 @@ fn four_nodes_with_clocks() {
 }
 
 /// Lying leaders can do whatever correct ones do.
-#[test]
-fn four_nodes_with_four_lying_leaders() {
-    if full() {
-        let model = OneDecree::new(lean(1), &[Leader::Lying; 4]);
-        let states = holds("mode L, n=4, four lying leaders", model);
-        assert_eq!(states, 3_553_272);
-    }
+fn four_nodes_with_lying_leaders(form: Form) {
+    let leaders = vec![Leader::Lying; form.pick(3, 4)];
+    let name = format!("mode L, n=4, leaders {leaders:?}");
+    let states = holds(&name, OneDecree::new(lean(1), &leaders));
+    assert_eq!(states, form.pick(49_854, 3_553_272));
 }
 
-#[test]
-fn nine_nodes_with_two_liars() {
-    if full() {
-        let model = OneDecree::new(lean(2), &[Leader::Lying; 2]);
-        let states = holds("mode L, n=9, two lying leaders", model);
-        assert_eq!(states, 295_203);
-    }
+/// In the small form the two liars vote and report, but do not lead.
+fn nine_nodes_with_two_liars(form: Form) {
+    let leaders = [form.pick(Leader::Correct, Leader::Lying); 2];
+    let name = format!("mode L, n=9, leaders {leaders:?}");
+    let states = holds(&name, OneDecree::new(lean(2), &leaders));
+    assert_eq!(states, form.pick(18_684, 295_203));
 }
+
+test_both_forms!(
+    four_nodes_with_clocks,
+    four_nodes_with_lying_leaders,
+    nine_nodes_with_two_liars,
+);
