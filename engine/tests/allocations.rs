@@ -17,6 +17,7 @@ mod cluster;
 #[path = "../../net/tests/counting/mod.rs"]
 mod counting;
 
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use twostep_engine::client::host::{Application, ClientLoop, ClientTurn, LoopTuning};
@@ -53,6 +54,9 @@ const QUIET: Duration = Duration::from_millis(50);
 /// The most allocations of all nodes together around one checkpoint.
 const CHECKPOINT_ALLOCATIONS_MAX: u64 = 2000;
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// One cluster runs at a time, because there is one counter for the whole process.
+static ALONE: Mutex<()> = Mutex::new(());
 
 /// Makes rounds of calls, one decree each, and counts between checkpoints.
 struct Caller {
@@ -184,6 +188,7 @@ fn steady_state<S: StateMachine + 'static>(
     durability: Durability,
     state_machine: fn() -> S,
 ) {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let options = NodeOptions {
         // Time-outs of an hour, so that no node retransmits.
         t0_ms: 3_600_000,
@@ -205,6 +210,10 @@ fn steady_state<S: StateMachine + 'static>(
     };
     let cluster = Cluster::start_as(mode, options, limits, state_machine);
     wait_until_linked(&cluster);
+    for folder in cluster.node_folders() {
+        let running = control::status(&folder, false, PATIENCE).unwrap().driver;
+        assert!(running.ends_with(" (asked for)"), "{running}");
+    }
     let client = cluster.client().options().unwrap();
     let tuning = LoopTuning {
         driver,
@@ -263,15 +272,20 @@ fn steady_state<S: StateMachine + 'static>(
     }
 }
 
-/// A single test, because there is one counter for the whole process.
 #[test]
 #[ignore = "slow"]
 fn the_steady_state_of_whole_nodes_allocates_nothing() {
-    use DriverChoice::{Mio, Uring};
+    use DriverChoice::Mio;
     use Durability::{Memory, Sync};
     steady_state(FaultModel::Fab, Mio, Memory, KeyValue::new);
     steady_state(FaultModel::Fab, Mio, Memory, || Null);
-    steady_state(FaultModel::Fab, Uring, Memory, KeyValue::new);
     steady_state(FaultModel::Crash, Mio, Memory, KeyValue::new);
     steady_state(FaultModel::Fab, Mio, Sync, KeyValue::new);
+}
+
+#[test]
+#[ignore = "slow, needs io_uring"]
+fn the_steady_state_over_io_uring_allocates_nothing() {
+    let driver = DriverChoice::Uring;
+    steady_state(FaultModel::Fab, driver, Durability::Memory, KeyValue::new);
 }

@@ -29,7 +29,8 @@ class Counts(unittest.TestCase):
             preload = f"env LD_PRELOAD=../copies.so COPIES=../copies-{node}"
             cluster.start(f"node-{node}", f"{preload} twostep node --config config.toml")
         cluster.wait_ready()
-        if "uring" not in cluster.status(LEADER)["status"]["driver"]:
+        # The reason for mio names io_uring, too.
+        if not cluster.status(LEADER)["status"]["driver"].startswith("io_uring"):
             self.skipTest("this machine refuses io_uring")
 
     def counts(self, node):

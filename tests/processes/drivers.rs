@@ -2,21 +2,12 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use twostep_net::{DriverChoice, Transport, choice};
 
 use crate::support::{Testnet, assert_clean, end_of, eventually, run, twostep};
 
-/// A node that was asked for `io_uring` uses it, or uses mio and says why `io_uring` is refused.
-fn uring_or_why_not(status: &Value) {
-    let driver = status["driver"].as_str().unwrap();
-    assert!(
-        driver == "io_uring (asked for)"
-            || driver.starts_with("mio (io_uring was asked for and is refused: "),
-        "{driver}"
-    );
-}
-
 #[test]
+#[ignore = "needs io_uring"]
 fn a_cluster_and_its_client_run_over_io_uring() {
     let mut testnet = Testnet::new(6, "");
     for node in 0..6 {
@@ -27,9 +18,8 @@ fn a_cluster_and_its_client_run_over_io_uring() {
     testnet.wait_ready();
     for node in [0, 1, 2, 3, 5] {
         let status = testnet.status(node).unwrap();
-        uring_or_why_not(&status);
-        let driver = format!("driver {}", status["driver"].as_str().unwrap());
-        testnet.wait_log(node, &driver);
+        assert_eq!(status["driver"], "io_uring (asked for)");
+        testnet.wait_log(node, "driver io_uring (asked for)");
     }
     assert_eq!(testnet.status(4).unwrap()["driver"], "mio (asked for)");
     let call = |words: &str| testnet.answer(&format!("{words} --driver uring"));
@@ -51,7 +41,11 @@ fn a_cluster_and_its_client_run_over_io_uring() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_load_over_io_uring_is_clean() {
+    // The load would fall back to mio, and its report names no driver.
+    let opened = choice::open(DriverChoice::Uring, Transport::Tcp).unwrap();
+    assert_eq!(opened.driver.name(), "io_uring", "{}", opened.why);
     let bench = twostep("bench --for 2s --json --driver uring")
         .spawn()
         .unwrap();

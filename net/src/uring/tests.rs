@@ -1,5 +1,4 @@
-//! Tests of this driver alone. The tests of links cover what all drivers share. If the system
-//! refuses `io_uring`, there is nothing to test.
+//! Tests of this driver alone. The tests of links cover what all drivers share.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,18 +14,12 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const SOON: Option<Duration> = Some(Duration::from_millis(20));
 
 /// With `buffers` receive buffers of 4 KiB.
-fn driver(buffers: u16) -> Option<UringDriver> {
+fn driver(buffers: u16) -> UringDriver {
     driver_with(buffers, 4096)
 }
 
-fn driver_with(count: u16, buffer_bytes: usize) -> Option<UringDriver> {
-    match UringDriver::with_buffers(count, buffer_bytes) {
-        Ok(driver) => Some(driver),
-        Err(refused) => {
-            eprintln!("not tested: {refused}");
-            None
-        }
-    }
+fn driver_with(count: u16, buffer_bytes: usize) -> UringDriver {
+    UringDriver::with_buffers(count, buffer_bytes).expect("the system grants io_uring")
 }
 
 /// Connects the driver to a plain socket.
@@ -85,10 +78,9 @@ fn read_all(driver: &mut UringDriver, key: Key, count: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn two_small_buffers_carry_streams_of_any_length() {
-    let Some(mut driver) = driver_with(2, 512) else {
-        return;
-    };
+    let mut driver = driver_with(2, 512);
     let (mut a, mut b) = (connect(&mut driver, A), connect(&mut driver, B));
     let sent = pattern(1 << 20);
     let expected = sent.clone();
@@ -105,8 +97,9 @@ fn two_small_buffers_carry_streams_of_any_length() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn parts_that_do_not_fit_follow_in_order() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let mut peer = connect(&mut driver, A);
     let sent = pattern(32 << 20);
     let write = |driver: &mut UringDriver, at: usize| {
@@ -132,8 +125,9 @@ fn parts_that_do_not_fit_follow_in_order() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_write_to_a_file_returns_its_buffer_and_its_result() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     for (path, error) in [
         ("/dev/null", None),
         ("/dev/full", Some(ErrorKind::StorageFull)),
@@ -156,10 +150,9 @@ fn a_write_to_a_file_returns_its_buffer_and_its_result() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_paused_socket_leaves_the_buffers_to_others() {
-    let Some(mut driver) = driver_with(2, 512) else {
-        return;
-    };
+    let mut driver = driver_with(2, 512);
     let (mut a, mut b) = (connect(&mut driver, A), connect(&mut driver, B));
     let sent = pattern(1 << 20);
     let expected = sent.clone();
@@ -178,8 +171,9 @@ fn a_paused_socket_leaves_the_buffers_to_others() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn bytes_wait_until_the_socket_has_room() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let mut peer = connect(&mut driver, A);
     let bytes = pattern(64 << 20);
     let mut written = 0;
@@ -212,8 +206,9 @@ fn bytes_wait_until_the_socket_has_room() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_send_that_fits_costs_one_call_and_ends_no_wait() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let mut peer = connect(&mut driver, A);
     // Submits the receive of the new connection.
     driver.wait(Some(Duration::ZERO), &mut Vec::new()).unwrap();
@@ -235,8 +230,9 @@ fn a_send_that_fits_costs_one_call_and_ends_no_wait() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_reused_key_gets_no_events_of_its_former_socket() {
-    let Some(mut driver) = driver(8) else { return };
+    let mut driver = driver(8);
     for round in 0..50u8 {
         let mut old = connect(&mut driver, A);
         // When the socket is closed, there is something to read, and a send waits.
@@ -264,8 +260,9 @@ fn a_reused_key_gets_no_events_of_its_former_socket() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn the_peer_sees_the_end_even_if_somebody_holds_the_socket() {
-    let Some(mut driver) = driver(8) else { return };
+    let mut driver = driver(8);
     let (mut first, mut second) = (connect(&mut driver, A), connect(&mut driver, B));
     // The table of registered files does this before Linux 6.13.
     let held: Vec<_> = driver
@@ -292,8 +289,9 @@ fn the_peer_sees_the_end_even_if_somebody_holds_the_socket() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn unregistered_sockets_work_as_well() {
-    let Some(mut driver) = driver(8) else { return };
+    let mut driver = driver(8);
     driver.ring.files = 0;
     let mut peer = connect(&mut driver, A);
     assert!(driver.slots.iter().all(|slot| !slot.registered));
@@ -308,8 +306,9 @@ fn unregistered_sockets_work_as_well() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn closing_cancels_operations_in_flight() {
-    let Some(mut driver) = driver(8) else { return };
+    let mut driver = driver(8);
     let addr = driver.listen(A, "127.0.0.1:0".parse().unwrap()).unwrap();
     // A listener whose backlog is full ignores further attempts to connect.
     let full = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -333,8 +332,9 @@ fn closing_cancels_operations_in_flight() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn many_connections_at_once_all_arrive_and_one_at_a_time() {
-    let Some(mut driver) = driver(8) else { return };
+    let mut driver = driver(8);
     let addr = driver
         .listen(Key(9999), "127.0.0.1:0".parse().unwrap())
         .unwrap();
@@ -364,8 +364,9 @@ fn many_connections_at_once_all_arrive_and_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_refused_connection_says_so() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     // It holds the port and does not listen, so no listener of another test gets there.
     let holder = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     let any_port = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
@@ -380,8 +381,9 @@ fn a_refused_connection_says_so() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn written_bytes_leave_before_the_driver_ends() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let mut peer = connect(&mut driver, A);
     assert_eq!(driver.write(A, b"the last words").unwrap(), 14);
     drop(driver);
@@ -391,8 +393,9 @@ fn written_bytes_leave_before_the_driver_ends() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_driver_may_end_on_another_thread_or_before_it_began() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let mut peer = connect(&mut driver, A);
     thread::spawn(move || drop(driver)).join().unwrap();
     assert_eq!(peer.read(&mut [0]).unwrap_or(0), 0, "the end");
@@ -403,8 +406,9 @@ fn a_driver_may_end_on_another_thread_or_before_it_began() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_loop_may_be_built_on_one_thread_and_run_on_another_which_is_woken_up() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let addr = driver.listen(A, "127.0.0.1:0".parse().unwrap()).unwrap();
     let wake_up = driver.wake_up();
     let runs = thread::spawn(move || {
@@ -429,8 +433,9 @@ fn a_loop_may_be_built_on_one_thread_and_run_on_another_which_is_woken_up() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn more_entries_than_the_queue_holds_are_all_handed_over() {
-    let Some(mut driver) = driver(4) else { return };
+    let mut driver = driver(4);
     let addr = driver.listen(A, "127.0.0.1:0".parse().unwrap()).unwrap();
     let count: u32 = 700;
     for key in 1..=count {

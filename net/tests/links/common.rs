@@ -9,9 +9,21 @@ use std::time::{Duration, Instant};
 use twostep_crypto::{ClusterId, Epoch, Identity, NodeId, Party, PublicIdentity, Scope};
 use twostep_net::queue::{self, Receiver, Sender};
 use twostep_net::{
-    Counters, Directory, Limits, LinkDown, LinkId, Net, Reactor, ReactorConfig, RemoteEnd,
-    SendOutcome, Service,
+    Counters, Directory, DriverChoice, Limits, LinkDown, LinkId, Net, Reactor, ReactorConfig,
+    RemoteEnd, SendOutcome, Service,
 };
+
+/// Makes a test of each function, with the attributes that this crate's `driver_test!` gives it. The
+/// compiler reports a function that the list lacks as unused.
+macro_rules! link_tests {
+    ($($name:ident),+ $(,)?) => {
+        mod tests {
+            $(driver_test!(fn $name() { super::$name() });)+
+        }
+    };
+}
+
+pub(crate) use link_tests;
 
 /// How long a test waits for an expected event.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -86,6 +98,8 @@ pub enum Seen {
 /// A loop reads nothing for [`PAUSE`] from a link that sends this.
 pub const PAUSE_ME: &[u8] = b"pause me";
 pub const PAUSE: Duration = Duration::from_millis(200);
+/// The same for longer than any test waits.
+pub const PAUSE_ME_FOR_GOOD: &[u8] = b"pause me for good";
 
 type Command = Box<dyn FnOnce(&mut Net) + Send>;
 
@@ -107,6 +121,8 @@ impl Service for Probe {
         }
         if bytes == PAUSE_ME {
             net.pause(link, PAUSE);
+        } else if bytes == PAUSE_ME_FOR_GOOD {
+            net.pause(link, Duration::from_hours(1));
         }
         if self.full_after_one {
             self.is_full.store(true, Ordering::Release);
@@ -206,14 +222,20 @@ impl Setup {
 
     pub fn reactor(&self) -> Reactor {
         let (scope, identity) = (scope(self.cluster), identity(self.seed));
-        Reactor::new(
+        let mut reactor = Reactor::new(
             self.config,
             scope,
             identity,
             self.me,
             WithPages(self.directory),
         )
-        .unwrap()
+        .unwrap();
+        if self.config.driver == DriverChoice::Uring {
+            // A loop falls back to mio, and the test would pass there.
+            let net = reactor.net();
+            assert_eq!(net.driver_name(), "io_uring", "{}", net.driver_why());
+        }
+        reactor
     }
 
     pub fn start(self) -> Loop {

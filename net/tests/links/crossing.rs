@@ -71,7 +71,6 @@ fn distant(target: SocketAddr) -> SocketAddr {
     address
 }
 
-#[test]
 fn one_of_two_links_that_cross_stays() {
     let (a, b) = (Setup::node(1).start(), Setup::node(2).echoing().start());
     let (to_a, to_b) = (distant(a.addr), distant(b.addr));
@@ -87,7 +86,6 @@ fn one_of_two_links_that_cross_stays() {
     assert_eq!(a.counters().links_down, 0);
 }
 
-#[test]
 fn a_loop_does_not_dial_a_node_to_which_another_loop_has_a_link() {
     let (a, b) = (Setup::node(1).start(), Setup::node(2).start());
     a.ask(|net| set_linked_elsewhere(net, NodeId(2), true));
@@ -97,3 +95,8 @@ fn a_loop_does_not_dial_a_node_to_which_another_loop_has_a_link() {
     a.ask(|net| set_linked_elsewhere(net, NodeId(2), false));
     a.until_up(node(2));
 }
+
+crate::common::link_tests!(
+    one_of_two_links_that_cross_stays,
+    a_loop_does_not_dial_a_node_to_which_another_loop_has_a_link,
+);

@@ -153,7 +153,6 @@ fn hello(change: impl FnOnce(&mut Header)) -> Vec<u8> {
     test_server::hello([6; 16], change)
 }
 
-#[test]
 fn the_layout_by_hand_is_understood() {
     let test = TestServer::new(Setup::node(2));
     let mut raw = test.connect_up();
@@ -180,7 +179,6 @@ fn assert_refused(
     test.assert_refused(&mut raw, reason);
 }
 
-#[test]
 fn a_bad_handshake_is_refused_by_name() {
     let refused = |what: &str, reason, misbehave| {
         assert_refused(TestServer::connect, what, reason, misbehave);
@@ -203,7 +201,6 @@ fn a_bad_handshake_is_refused_by_name() {
     });
 }
 
-#[test]
 fn a_bad_packet_is_refused_by_name() {
     let refused = |what: &str, reason, misbehave| {
         assert_refused(TestServer::connect_up, what, reason, misbehave);
@@ -242,7 +239,6 @@ fn a_bad_packet_is_refused_by_name() {
 }
 
 /// The public keys of members are no secret, so anybody can say that it is one of them.
-#[test]
 fn a_stranger_cannot_speak_for_a_member() {
     let test = TestServer::new(Setup::node(2));
     let mut claim = hello(|_| {});
@@ -283,7 +279,6 @@ fn a_stranger_cannot_speak_for_a_member() {
     test.assert_good();
 }
 
-#[test]
 fn a_stranger_that_falls_silent_in_the_handshake_is_refused() {
     // Within its Hello, and before its proof.
     for bytes in [10, HELLO_BYTES] {
@@ -296,7 +291,6 @@ fn a_stranger_that_falls_silent_in_the_handshake_is_refused() {
     }
 }
 
-#[test]
 fn too_many_connections_in_their_handshake() {
     let test = TestServer::new(Setup::node(2).limits(|limits| limits.half_open_max = 3));
     let mut all: Vec<Raw> = (0..4).map(|_| test.connect()).collect();
@@ -310,7 +304,6 @@ fn too_many_connections_in_their_handshake() {
 }
 
 /// A node dials a peer that accepts and says nothing, while strangers do the same to the node.
-#[test]
 fn strangers_do_not_cancel_the_time_out_of_a_dial() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let test = TestServer::new(Setup::node(2).limits(|limits| {
@@ -323,7 +316,6 @@ fn strangers_do_not_cancel_the_time_out_of_a_dial() {
     while test.server.until_down().0 != RemoteEnd::Dialled(node(3)) {}
 }
 
-#[test]
 fn too_many_links_of_clients_leave_room_for_members() {
     let test = TestServer::new(Setup::node(2).limits(|limits| limits.client_links_max = 2));
     let _both = [test.connect_up(), test.connect_up()];
@@ -335,7 +327,6 @@ fn too_many_links_of_clients_leave_room_for_members() {
     test.server.until_up(node(3));
 }
 
-#[test]
 fn a_flood_of_connections_that_say_nothing_and_go() {
     let test = TestServer::new(Setup::node(2));
     for _ in 0..500 {
@@ -347,3 +338,15 @@ fn a_flood_of_connections_that_say_nothing_and_go() {
     test.assert_good();
     assert_eq!(test.server.counters().refusals().count(), 0);
 }
+
+crate::common::link_tests!(
+    the_layout_by_hand_is_understood,
+    a_bad_handshake_is_refused_by_name,
+    a_bad_packet_is_refused_by_name,
+    a_stranger_cannot_speak_for_a_member,
+    a_stranger_that_falls_silent_in_the_handshake_is_refused,
+    too_many_connections_in_their_handshake,
+    strangers_do_not_cancel_the_time_out_of_a_dial,
+    too_many_links_of_clients_leave_room_for_members,
+    a_flood_of_connections_that_say_nothing_and_go,
+);

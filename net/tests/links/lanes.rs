@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use crate::common::{Loop, PATIENCE, Setup, node, pair, reserved_address};
 use twostep_net::{NetError, SendOutcome, free_address};
 
-#[test]
 fn loops_that_share_an_address_serve_every_connection_once() {
     let addr = free_address(reserved_address()).unwrap();
     let share = || {
@@ -50,7 +49,6 @@ fn loops_that_share_an_address_serve_every_connection_once() {
     ));
 }
 
-#[test]
 fn a_loop_without_room_reads_nothing_and_loses_nothing() {
     const MESSAGES: u32 = 200;
     let is_full = Arc::new(AtomicBool::new(false));
@@ -77,7 +75,6 @@ fn a_loop_without_room_reads_nothing_and_loses_nothing() {
     }
 }
 
-#[test]
 fn a_loop_that_runs_out_of_room_reads_no_further_link_and_begins_with_those_it_left_out() {
     const PEERS: u8 = 5;
     let is_full = Arc::new(AtomicBool::new(false));
@@ -127,3 +124,9 @@ fn a_loop_that_runs_out_of_room_reads_no_further_link_and_begins_with_those_it_l
         assert_eq!(half, (1..=PEERS).collect::<Vec<u8>>());
     }
 }
+
+crate::common::link_tests!(
+    loops_that_share_an_address_serve_every_connection_once,
+    a_loop_without_room_reads_nothing_and_loses_nothing,
+    a_loop_that_runs_out_of_room_reads_no_further_link_and_begins_with_those_it_left_out,
+);

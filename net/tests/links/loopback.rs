@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    Loop, PATIENCE, PAUSE, PAUSE_ME, Seen, Setup, client, identity, node, pair, reserved_address,
+    Loop, PATIENCE, PAUSE, PAUSE_ME, PAUSE_ME_FOR_GOOD, Seen, Setup, client, identity, node, pair,
+    reserved_address,
 };
 use twostep_crypto::NodeId;
 use twostep_net::{
@@ -19,7 +20,6 @@ fn message(number: u32, len: usize) -> Vec<u8> {
     bytes
 }
 
-#[test]
 fn ten_thousand_messages_and_some_of_a_mebibyte_are_echoed_in_order() {
     let (a, _b, link) = pair(Setup::node(1), Setup::node(2).echoing());
     let len = |number: u32| {
@@ -58,7 +58,6 @@ fn ten_thousand_messages_and_some_of_a_mebibyte_are_echoed_in_order() {
     assert!(counters.macs >= counters.packets_in + counters.packets_out);
 }
 
-#[test]
 fn one_message_in_parts_arrives_as_one() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     let outcome = a.ask(move |net| net.send_parts(link, &[b"in ", b"", b"parts"]));
@@ -66,7 +65,6 @@ fn one_message_in_parts_arrives_as_one() {
     assert_eq!(b.until_message(), b"in parts");
 }
 
-#[test]
 fn both_ways_at_once_with_messages_above_the_socket_buffers() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     let back = b.ask(|net| net.link_to(NodeId(1))).unwrap();
@@ -80,7 +78,6 @@ fn both_ways_at_once_with_messages_above_the_socket_buffers() {
     }
 }
 
-#[test]
 fn a_restarted_peer_is_dialled_again_and_shows_another_boot_nonce() {
     let listen = reserved_address();
     let peer = || Setup {
@@ -109,7 +106,6 @@ fn a_restarted_peer_is_dialled_again_and_shows_another_boot_nonce() {
     assert_eq!(b.until_message(), b"again");
 }
 
-#[test]
 fn a_newer_connection_of_a_node_replaces_the_older() {
     let (a, b, _) = pair(Setup::node(1), Setup::node(2));
     // A second process with the same identity, as after a restart whose old connection is still
@@ -134,7 +130,6 @@ fn a_newer_connection_of_a_node_replaces_the_older() {
     });
 }
 
-#[test]
 fn two_processes_with_one_identity_are_named() {
     let server = Setup::node(2).start();
     let twins = [Setup::node(1).start(), Setup::node(1).start()];
@@ -153,7 +148,6 @@ fn two_processes_with_one_identity_are_named() {
 }
 
 /// The second address stands for the one that a machine gets under its old name.
-#[test]
 fn names_are_resolved_at_each_dial_and_one_that_fails_concerns_one_peer() {
     let (a, b) = (Setup::node(1).start(), Setup::node(2).start());
     let dial = |party, address: String| {
@@ -181,7 +175,6 @@ fn names_are_resolved_at_each_dial_and_one_that_fails_concerns_one_peer() {
     );
 }
 
-#[test]
 fn a_client_may_hold_several_connections_up_to_a_bound() {
     let server = Setup::node(1)
         .limits(|limits| limits.links_per_client_max = 2)
@@ -208,7 +201,6 @@ fn a_client_may_hold_several_connections_up_to_a_bound() {
     other.until_up(node(1));
 }
 
-#[test]
 fn both_sides_learn_of_a_mismatch() {
     let stranger = |setup: Setup, reason: Refusal, words: &str| {
         let b = Setup::node(2).start();
@@ -250,7 +242,6 @@ fn both_sides_learn_of_a_mismatch() {
     stranger(other_key, Refusal::UnknownKey, words);
 }
 
-#[test]
 fn a_node_that_is_replaced_between_its_hello_and_its_proof_gets_no_link() {
     static IS_REPLACED: AtomicBool = AtomicBool::new(false);
     let mut listener = Setup::node(2);
@@ -266,7 +257,6 @@ fn a_node_that_is_replaced_between_its_hello_and_its_proof_gets_no_link() {
     assert_eq!(listener.counters().links_up, 0);
 }
 
-#[test]
 fn a_slow_reader_costs_bounded_memory_and_nobody_else() {
     let (a, b, slow) = pair(Setup::node(1), Setup::node(2));
     let c = Setup::node(3).start();
@@ -295,13 +285,24 @@ fn a_slow_reader_costs_bounded_memory_and_nobody_else() {
     while b.until_message() != b"still up" {}
 }
 
-#[test]
-fn a_paused_link_loses_the_rest_of_one_packet_and_delays_nobody_else() {
+fn a_paused_link_delays_nobody_else() {
     let (a, b, paused) = pair(Setup::node(1), Setup::node(2));
     let c = Setup::node(3).start();
     b.dial(&c);
     c.until_up(node(2));
     let other = c.ask(|net| net.link_to(NodeId(2))).unwrap();
+    a.ask(move |net| {
+        for message in [PAUSE_ME_FOR_GOOD, &message(7, 100_000)] {
+            assert_eq!(net.send(paused, message), SendOutcome::Queued);
+        }
+    });
+    assert_eq!(b.until_message(), PAUSE_ME_FOR_GOOD);
+    c.send(other, b"not held up".to_vec());
+    assert_eq!(b.until_message(), b"not held up");
+}
+
+fn a_paused_link_loses_the_rest_of_one_packet_and_continues() {
+    let (a, b, paused) = pair(Setup::node(1), Setup::node(2));
     let large = message(7, 100_000);
     let sent = Instant::now();
     let last = large.clone();
@@ -311,16 +312,12 @@ fn a_paused_link_loses_the_rest_of_one_packet_and_delays_nobody_else() {
         }
     });
     assert_eq!(b.until_message(), PAUSE_ME);
-    c.send(other, b"not held up".to_vec());
-    assert_eq!(b.until_message(), b"not held up");
-    assert!(sent.elapsed() < PAUSE, "{:?}", sent.elapsed());
     assert!(b.until_message() == large);
     assert!(sent.elapsed() >= PAUSE, "{:?}", sent.elapsed());
     a.send(paused, b"as usual".to_vec());
     assert_eq!(b.until_message(), b"as usual");
 }
 
-#[test]
 fn links_of_a_client_that_does_not_read_share_a_bound() {
     let server = Setup::node(2).start();
     let bound = server.ask(|net| net.limits().send_bytes_max);
@@ -337,7 +334,6 @@ fn links_of_a_client_that_does_not_read_share_a_bound() {
     assert!(queued <= 3 * bound, "{queued} bytes");
 }
 
-#[test]
 fn a_message_above_the_limit_is_not_sent() {
     let (a, _b, link) = pair(Setup::node(1), Setup::node(2));
     let outcome = a.try_send(link, vec![0; (8 << 20) + 1]);
@@ -349,7 +345,6 @@ fn set_rule(of: &Loop, direction: Direction, rule: FaultRule) {
     of.ask(move |net: &mut Net| net.faults().set_everyone(direction, rule));
 }
 
-#[test]
 fn faults_cut_one_way_duplicate_and_delay_and_end() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     let back = b.ask(|net| net.link_to(NodeId(1))).unwrap();
@@ -387,7 +382,6 @@ fn faults_cut_one_way_duplicate_and_delay_and_end() {
     assert_eq!(a.ask(|net| net.faults().counts().lost), 1);
 }
 
-#[test]
 fn loss_loses_about_its_share() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     let loss = FaultRule {
@@ -412,7 +406,6 @@ fn loss_loses_about_its_share() {
     );
 }
 
-#[test]
 fn a_port_in_use_is_named_with_the_remedy() {
     let taken = Setup::node(1).start();
     let mut reactor = Setup::node(2).reactor();
@@ -423,7 +416,6 @@ fn a_port_in_use_is_named_with_the_remedy() {
     assert!(remedy, "{words}");
 }
 
-#[test]
 fn a_closed_link_is_reported_and_dialled_again() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     a.ask(move |net| net.close(link));
@@ -439,7 +431,6 @@ fn a_closed_link_is_reported_and_dialled_again() {
     assert!(!matches!(b.next(), Seen::Message(..)));
 }
 
-#[test]
 fn idle_loops_sleep() {
     let (a, _b, _) = pair(Setup::node(1), Setup::node(2));
     let before = a.counters().turns;
@@ -448,7 +439,6 @@ fn idle_loops_sleep() {
     assert!(turns <= 4, "{turns} turns without work");
 }
 
-#[test]
 fn nodes_that_dial_each_other_settle_on_one_link() {
     let (a, b) = (Setup::node(1).start(), Setup::node(2).start());
     a.dial(&b);
@@ -467,10 +457,34 @@ fn nodes_that_dial_each_other_settle_on_one_link() {
     assert_eq!(b.until_message(), b"settled");
 }
 
-#[test]
 fn undialling_leaves_links_that_the_other_side_opened() {
     let (a, b, link) = pair(Setup::node(1), Setup::node(2));
     b.ask(|net| net.undial(node(1)));
     a.send(link, b"still up".to_vec());
     assert_eq!(b.until_message(), b"still up");
 }
+
+crate::common::link_tests!(
+    ten_thousand_messages_and_some_of_a_mebibyte_are_echoed_in_order,
+    one_message_in_parts_arrives_as_one,
+    both_ways_at_once_with_messages_above_the_socket_buffers,
+    a_restarted_peer_is_dialled_again_and_shows_another_boot_nonce,
+    a_newer_connection_of_a_node_replaces_the_older,
+    two_processes_with_one_identity_are_named,
+    names_are_resolved_at_each_dial_and_one_that_fails_concerns_one_peer,
+    a_client_may_hold_several_connections_up_to_a_bound,
+    both_sides_learn_of_a_mismatch,
+    a_node_that_is_replaced_between_its_hello_and_its_proof_gets_no_link,
+    a_slow_reader_costs_bounded_memory_and_nobody_else,
+    a_paused_link_delays_nobody_else,
+    a_paused_link_loses_the_rest_of_one_packet_and_continues,
+    links_of_a_client_that_does_not_read_share_a_bound,
+    a_message_above_the_limit_is_not_sent,
+    faults_cut_one_way_duplicate_and_delay_and_end,
+    loss_loses_about_its_share,
+    a_port_in_use_is_named_with_the_remedy,
+    a_closed_link_is_reported_and_dialled_again,
+    idle_loops_sleep,
+    nodes_that_dial_each_other_settle_on_one_link,
+    undialling_leaves_links_that_the_other_side_opened,
+);

@@ -1,6 +1,13 @@
 //! Tests of links over real sockets on loopback. This crate runs them over mio; each other driver
 //! has a crate of its own.
 
+macro_rules! driver_test {
+    ($test:item) => {
+        #[test]
+        $test
+    };
+}
+
 mod common;
 mod crossing;
 mod hostile;

@@ -8,7 +8,6 @@ use twostep_net::public_pages::{self, NOTE_BYTES_MAX};
 
 use crate::common::{PATIENCE, Setup, page};
 
-#[test]
 fn a_stranger_reads_pages_of_any_length_and_leaves_no_trace() {
     let (node, transport) = (Setup::node(1).start(), crate::config().transport);
     for length in [0, 1, 1164, 1165, 200_000] {
@@ -19,14 +18,12 @@ fn a_stranger_reads_pages_of_any_length_and_leaves_no_trace() {
     assert!(node.events.try_recv().is_err());
 }
 
-#[test]
 fn a_reader_takes_no_endless_page() {
     let (node, transport) = (Setup::node(1).start(), crate::config().transport);
     let read = public_pages::read(node.addr, transport, 5 << 20, &[], PATIENCE);
     assert_eq!(read.unwrap_err().kind(), ErrorKind::InvalidData);
 }
 
-#[test]
 fn a_reader_does_not_wait_for_ever() {
     let stream = TcpListener::bind("127.0.0.1:0").unwrap();
     let datagrams = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -44,3 +41,9 @@ fn a_reader_does_not_wait_for_ever() {
     );
     assert_eq!(read.unwrap_err().kind(), ErrorKind::TimedOut);
 }
+
+crate::common::link_tests!(
+    a_stranger_reads_pages_of_any_length_and_leaves_no_trace,
+    a_reader_takes_no_endless_page,
+    a_reader_does_not_wait_for_ever,
+);

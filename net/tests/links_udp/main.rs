@@ -1,5 +1,12 @@
 //! The tests of links, over datagrams.
 
+macro_rules! driver_test {
+    ($test:item) => {
+        #[test]
+        $test
+    };
+}
+
 #[path = "../links/common.rs"]
 mod common;
 #[path = "../links/crossing.rs"]

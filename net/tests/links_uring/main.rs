@@ -1,5 +1,12 @@
-//! The tests of links over `io_uring`. If the system refuses it, they run over mio, and the first
-//! test reports that.
+//! The tests of links over `io_uring`. They fail if the system refuses it.
+
+macro_rules! driver_test {
+    ($test:item) => {
+        #[test]
+        #[ignore = "needs io_uring"]
+        $test
+    };
+}
 
 #[path = "../links/common.rs"]
 mod common;
@@ -16,7 +23,7 @@ mod public_pages;
 #[path = "../links/test_server.rs"]
 mod test_server;
 
-use twostep_net::{DriverChoice, ReactorConfig};
+use twostep_net::{DriverChoice, ReactorConfig, Transport, choice};
 
 fn config() -> ReactorConfig {
     ReactorConfig {
@@ -25,16 +32,16 @@ fn config() -> ReactorConfig {
     }
 }
 
+/// The only test here that any system passes.
 #[test]
-fn the_ring_runs_or_is_refused_with_a_reason() {
-    let lone = common::Setup::node(1).start();
-    let (name, why) = lone.ask(|net| (net.driver_name(), net.driver_why().to_owned()));
-    match name {
+fn the_ring_opens_or_is_refused_with_a_reason() {
+    let opened = choice::open(DriverChoice::Uring, Transport::Tcp).unwrap();
+    let why = opened.why;
+    match opened.driver.name() {
         "io_uring" => assert_eq!(why, "asked for"),
         other => {
             assert_eq!(other, "mio");
             assert!(why.contains("is refused: "), "{why}");
-            eprintln!("these tests ran over mio: {why}");
         }
     }
 }
