@@ -43,9 +43,11 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs two cores"]
     fn a_thread_of_a_pinned_loop_has_all_cores() {
         let cores = || sched_getaffinity(None).unwrap();
         let all = cores();
+        assert!(all.count() > 1, "with one core, pinning changes nothing");
         let core = (0..CpuSet::MAX_CPU).find(|core| all.is_set(*core)).unwrap();
         let pinned = thread::spawn(move || {
             pin(core).and_then(|()| pin(core)).unwrap();

@@ -97,8 +97,6 @@ class AbciCluster(Cluster):
 
 class Applications(unittest.TestCase):
     def survives(self, command, logged="the application offers no snapshot"):
-        if not shutil.which(command.split()[0]):
-            self.skipTest("`run --all` installs it")
         with AbciCluster(command) as cluster:
             cluster.put(range(250))
             cluster.stop("node-0")
@@ -127,9 +125,11 @@ class Applications(unittest.TestCase):
     def test_pyabci(self):
         self.survives(python(os.environ["INTEROP"] + "/kvstore.py"))
 
+    @unittest.skipUnless(shutil.which("kvstore-rs"), "`run --all` installs it")
     def test_tendermint_abci(self):
         self.survives("kvstore-rs --quiet --port PORT")
 
+    @unittest.skipUnless(shutil.which("kvstore_38"), "`run --all` installs it")
     def test_tower_abci(self):
         self.survives("kvstore_38 --port PORT")
 

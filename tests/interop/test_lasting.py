@@ -101,7 +101,9 @@ class Lasting(unittest.TestCase):
         self.cluster.stop(f"node-{node}")
         folder = self.cluster.path / f"node-{node}"
         for name in "order", "journal", "snapshots":
-            for lost in list(folder.rglob(name)):
+            found = list(folder.rglob(name))
+            self.assertTrue(found, name)
+            for lost in found:
                 shutil.rmtree(lost)
         self.cluster.start_node(node)
 

@@ -24,6 +24,9 @@ func TestSmallHistoriesGetTheirVerdicts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if len(cases) == 0 {
+		t.Fatal("cases.json has no case")
+	}
 	for _, one := range cases {
 		verdict, _ := judge(Head{ClockError: 1e6, ClocksWrongFrom: one.ClocksWrongFrom}, one.Calls)
 		if (verdict == porcupine.Ok) != one.Legal {

@@ -51,15 +51,14 @@ fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
 }
 
 #[test]
+#[ignore = "needs huge pages"]
 fn only_a_large_store_gets_huge_pages() {
     let has_huge_pages = |process: &str| {
         fs::read_to_string(format!("/proc/{process}/status"))
             .unwrap()
             .contains("THP_enabled:\t1")
     };
-    if !has_huge_pages("self") {
-        return eprintln!("not tested: this system offers no huge pages");
-    }
+    assert!(has_huge_pages("self"), "the system offers huge pages");
     let testnet = Testnet::running(4, "");
     let node = testnet.status(0).unwrap()["pid"].to_string();
     assert!(!has_huge_pages(&node));

@@ -15,6 +15,7 @@ const RATE: u64 = 1_000_000;
 const SENT: usize = 500_000;
 
 #[test]
+#[ignore = "needs root"]
 fn hosts_reach_each_other_after_the_delay_and_at_the_rate() {
     let route = Route {
         delay: DELAY,
@@ -22,13 +23,7 @@ fn hosts_reach_each_other_after_the_delay_and_at_the_rate() {
     };
     let mut links = Links::even(2, route);
     links.limit(1, RATE, Duration::from_secs(1));
-    let network = match TestNetwork::start(links) {
-        Ok(network) => network,
-        Err(why) => {
-            println!("skipped: {why}");
-            return;
-        }
-    };
+    let network = TestNetwork::start(links).expect("root may make networks and use /dev/net/tun");
     let address = (TestNetwork::address(0), 9000);
     thread::scope(|scope| {
         let (ready, is_ready) = std::sync::mpsc::channel();

@@ -71,11 +71,10 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs O_DIRECT"]
     fn a_start_waits_until_the_last_handle_is_closed() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let Some(direct) = reopen(file.as_file()) else {
-            return eprintln!("not tested: this file system takes no direct writes");
-        };
+        let direct = reopen(file.as_file()).expect("the file system takes direct writes");
         let is_closing = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {

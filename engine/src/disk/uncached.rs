@@ -144,14 +144,14 @@ mod tests {
     use crate::disk::folder::DiskFolder;
 
     #[test]
+    #[ignore = "needs O_DIRECT"]
     fn a_retry_repeats_the_bytes_before_it_from_memory() {
         let (file, mut writer) = (tempfile::tempfile().unwrap(), UncachedWriter::default());
         file.write_all_at(b"durable", 0).unwrap();
         let rest = [1; 2 * PAGE_BYTES - 7];
         writer.write(&file, &rest, 7).unwrap();
-        if !writer.is_refused {
-            file.write_all_at(b"damaged", 0).unwrap();
-        }
+        assert!(!writer.is_refused, "the file system takes direct writes");
+        file.write_all_at(b"damaged", 0).unwrap();
         writer.write(&file, &rest, 7).unwrap();
         let mut found = [0; 7];
         file.read_exact_at(&mut found, 0).unwrap();

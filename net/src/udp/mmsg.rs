@@ -228,8 +228,8 @@ mod tests {
     fn a_run_arrives_as_single_datagrams() {
         for joins in [false, true] {
             let (a, b) = pair();
-            if joins && join_on_arrival(&b).is_err() {
-                continue;
+            if joins {
+                join_on_arrival(&b).expect("Linux has UDP_GRO from 5.0 on");
             }
             let bytes: Vec<u8> = (0..=255).cycle().take(2 * 700 + 300 + 1000 + 5).collect();
             let runs = [(2 * 700 + 300, 700), (1000, 1000), (5, 5)];

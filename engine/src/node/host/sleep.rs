@@ -23,6 +23,11 @@ impl SleepWatch {
 
     /// Whether the machine has slept since the last call.
     pub fn has_slept(&mut self) -> bool {
+        self.has_slept_by(slept)
+    }
+
+    /// The same, with the function that reads the total time suspended.
+    fn has_slept_by(&mut self, slept: impl Fn() -> Duration) -> bool {
         let before = self
             .slept
             .filter(|before| slept().saturating_sub(*before) >= SLEEP_MIN);
@@ -49,11 +54,21 @@ mod tests {
 
     #[test]
     fn a_longer_sleep_is_noticed_once() {
-        let mut watch = SleepWatch::new(true);
-        assert!(!watch.has_slept());
-        watch.slept = Some(slept().saturating_sub(Duration::from_secs(1)));
-        let noticed = watch.has_slept();
-        assert_eq!(noticed, slept() >= SLEEP_MIN, "if it ever slept");
-        assert!(!watch.has_slept());
+        let before = Duration::from_secs(7);
+        let mut watch = SleepWatch {
+            slept: Some(before),
+        };
+        assert!(!watch.has_slept_by(|| before + Duration::from_micros(10)));
+        let after = before + Duration::from_secs(1);
+        assert!(watch.has_slept_by(|| after));
+        assert!(!watch.has_slept_by(|| after));
+    }
+
+    #[test]
+    fn only_a_watch_that_is_on_notices_sleep() {
+        for is_on in [false, true] {
+            let mut watch = SleepWatch::new(is_on);
+            assert_eq!(watch.has_slept_by(|| Duration::MAX), is_on);
+        }
     }
 }

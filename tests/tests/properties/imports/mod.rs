@@ -81,7 +81,9 @@ fn engine(hosts: bool) -> Vec<File> {
         .filter(|found| found.name.starts_with("engine"));
     let files = engine.flat_map(|found| found.files.into_values());
     let is_host = |file: &File| HOSTS.iter().any(|host| file.below_src.starts_with(host));
-    files.filter(|file| is_host(file) == hosts).collect()
+    let files = Vec::from_iter(files.filter(|file| is_host(file) == hosts));
+    assert!(!files.is_empty(), "the sources of the engine are found");
+    files
 }
 
 #[test]
