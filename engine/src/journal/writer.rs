@@ -248,7 +248,7 @@ impl Writer {
     /// When to write what is encoded. Encodes a mark if that is due.
     pub fn due(&mut self, now: Instant) -> Due {
         let pending = &self.pending;
-        let patience = (pending.took * LAZY_WRITES).clamp(QUIET, LAZY_MAX);
+        let patience = patience(pending.took);
         let buffered = self.appender.buffered();
         let awaited = self.shared.awaited.load(Ordering::Relaxed) > self.shared.durable().0;
         let since = match buffered {
@@ -343,5 +343,21 @@ impl Writer {
             info!("the journal can be written again");
             self.loop_waker.wake();
         }
+    }
+}
+
+/// How long a mark or a record that nobody waits for is put off, after a write that took this long.
+fn patience(took: Duration) -> Duration {
+    (took * LAZY_WRITES).clamp(QUIET, LAZY_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_waits_for_ten_writes_and_half_a_second_at_most() {
+        let waits = [0, 20, 9000].map(|ms| patience(Duration::from_millis(ms)).as_millis());
+        assert_eq!(waits, [20, 200, 500]);
     }
 }

@@ -2,7 +2,7 @@
 //! small histories it agrees with a search over all orders, and a long history over few keys takes
 //! seconds.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proptest::prelude::*;
 use twostep_engine::client::call_history::{Call, End};
@@ -17,6 +17,8 @@ use twostep_sim::scenario::Scenario;
 use twostep_sim::testing::{UNIT_NS, session};
 use twostep_sim::topology::Topology;
 use twostep_sim::world::World;
+
+use crate::work::with_cpu_time;
 
 const CONTEXT: Context = Context {
     decree: Decree(1),
@@ -473,9 +475,7 @@ fn long(calls: usize, sessions: usize, keys: u64) -> Vec<Call> {
 #[ignore = "slow"]
 fn a_long_history_over_hot_keys_takes_seconds() {
     let calls = long(100_000, 32, 4);
-    let began = Instant::now();
-    let judged = judge(&calls);
-    let took = began.elapsed();
+    let (judged, took) = with_cpu_time(|| judge(&calls));
     println!("{} calls in {took:?}", judged.calls);
     assert!(judged.is_clean(), "{judged:?}");
     assert!(took < Duration::from_secs(30), "{took:?}");

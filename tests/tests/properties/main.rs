@@ -10,3 +10,4 @@ mod marks;
 mod passive;
 mod quorum_properties;
 mod wire_properties;
+mod work;

@@ -2,7 +2,7 @@
 //! is never applied.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twostep_engine::disk::folder::Folder;
 use twostep_engine::disk::memory::MemoryFolder;
@@ -13,6 +13,7 @@ use twostep_engine::journal::{Journal, JournalError};
 use crate::journal::samples::{
     BEGINNINGS, SEGMENT_BYTES, create, end, files, open, read, records, remove_parity, shape, store,
 };
+use crate::work::with_cpu_time;
 
 /// A journal that was closed properly, in one segment, and where its entries end.
 fn closed(begin: fn(&Arc<MemoryFolder>) -> Appender) -> (Arc<MemoryFolder>, usize) {
@@ -82,13 +83,9 @@ fn headers_in_old_payloads_do_not_slow_the_scan() {
         let places = bytes[end..].chunks_exact_mut(fake.len());
         places.for_each(|place| place.copy_from_slice(&fake));
     });
-    let begun = Instant::now();
-    assert_eq!(read(&folder).unwrap(), []);
-    assert!(
-        begun.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        begun.elapsed()
-    );
+    let (found, took) = with_cpu_time(|| read(&folder));
+    assert_eq!(found.unwrap(), []);
+    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A running journal over a disk that is full, hung, slow or failing, and power cuts at any time.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use twostep_engine::disk::faults::{DiskFaultHandle, DiskFaults, FaultyFolder};
@@ -187,38 +187,46 @@ fn a_node_ends_although_its_disk_hangs() {
     journal.set(|disk| disk.hung = true);
     journal.store(&votes(1..2));
     std::thread::sleep(Duration::from_millis(50));
-    let begun = Instant::now();
-    drop(journal.recorder);
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    let (has_ended, ended) = mpsc::channel();
+    std::thread::spawn(move || {
+        drop(journal.recorder);
+        has_ended.send(()).unwrap();
+    });
+    ended.recv_timeout(PATIENCE).expect("it waits for no disk");
     journal.handle.set(DiskFaults::default());
 }
 
 #[test]
 fn groups_are_synced_together_and_a_mark_follows() {
-    let slow = DiskFaults {
-        slow_ms: 20,
-        ..DiskFaults::default()
-    };
-    let mut journal = Recording::new(MemoryFolder::new(), slow, 0);
+    let mut journal = recording();
+    // All records arrive during the first sync.
+    journal.set(|disk| disk.hung = true);
     for decree in 0..200 {
         journal.store(&votes(decree..decree + 1));
     }
+    journal.set(|disk| disk.slow_ms = 20);
     journal.wait(200);
     let figures = journal.recorder.stats();
     assert_eq!(figures.records, 200);
     let syncs = figures.syncs.len();
     assert!(syncs < 40, "{syncs} syncs for 200 records");
-    // The mark waits for ten writes, and half a second at most. Then damage to the last record is
-    // damage, although the journal was not closed.
-    std::thread::sleep(Duration::from_millis(700));
-    let left = journal.below.copy();
+    // After the mark, damage to the last record is damage, although the journal was not closed.
+    let until = Instant::now() + PATIENCE;
+    while !notices_damage_at_its_end(&journal.below) {
+        assert!(Instant::now() < until, "no mark follows");
+        std::thread::sleep(QUIET);
+    }
+}
+
+fn notices_damage_at_its_end(folder: &MemoryFolder) -> bool {
+    let left = folder.copy();
     let found = scan(&*left, shape().owner, 16).unwrap().unwrap();
     let active = found.kept.last().expect("a segment with entries");
     left.damage(&file_name(active.number), |bytes| {
         remove_parity(bytes, active.end);
         bytes[active.end - 60] ^= 1;
     });
-    read(&left).expect_err("it was durable, and the mark knows");
+    read(&left).is_err()
 }
 
 #[test]
