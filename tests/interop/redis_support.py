@@ -7,6 +7,18 @@ from typing import Any
 import redis
 from support import PATIENCE_S, Cluster
 
+# Fills a hash and a sorted set with as many members as its argument says, and removes all but one.
+CHANGE_COLLECTIONS = """
+    local count = tonumber(ARGV[1])
+    for k = 1, count do
+        redis.call('hset', KEYS[1], k, k) redis.call('pexpire', KEYS[1], 60000) redis.call('zadd', KEYS[2], -k, k)
+    end
+    for k = 1, count - 1 do
+        redis.call('hdel', KEYS[1], redis.call('zrange', KEYS[2], 0, 0)[1]) redis.call('zrem', KEYS[2], count + 1 - k)
+    end
+    redis.call('rename', KEYS[1], KEYS[3])
+    return redis.pcall('hset', KEYS[3], 1, 2, 3, ('x'):rep(2 ^ 20)).err ~= nil"""
+
 
 class Error(bytes):
     """An error reply."""

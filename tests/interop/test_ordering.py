@@ -3,10 +3,13 @@ mirrors go through nginx. CHAOS_FOR says for how long, such as 10m.
 """
 
 import base64
+import contextlib
+import itertools
 import json
 import os
 import random
 import re
+import signal
 import sqlite3
 import ssl
 import subprocess
@@ -18,7 +21,16 @@ import urllib.request
 from unittest import mock
 
 from proxy import start_nginx
-from support import HERE, ROOT, Cluster, eventually, free_port, get, released
+from support import (
+    HERE,
+    PATIENCE_S,
+    ROOT,
+    Cluster,
+    eventually,
+    free_port,
+    get,
+    released,
+)
 
 EXAMPLES = ROOT / "examples/order"
 BATCH = 5
@@ -37,17 +49,66 @@ def of_stream(lines):
     return [(*map(int, one["cursor"][9:].split(".")), base64.b64decode(one["operation_base64"])) for one in lines]
 
 
+class Lines:
+    """The whole lines of a file that grows."""
+
+    def __init__(self, path):
+        self.path = path
+        self.offset = 0
+        self.seen = 0
+        self.last = b""
+
+    def count(self):
+        with open(self.path, "rb") as file:
+            file.seek(self.offset)
+            for line in itertools.takewhile(lambda line: line.endswith(b"\n"), file):
+                self.offset += len(line)
+                self.seen += 1
+                self.last = line
+        return self.seen
+
+
+def rows_of(database):
+    with contextlib.suppress(sqlite3.OperationalError), contextlib.closing(sqlite3.connect(database)) as copy:
+        return copy.execute("select count(*) from operations").fetchone()[0]
+    return 0
+
+
+def reach(what, figure, goal):
+    """Waits for as long as the figure grows towards its goal."""
+    while (before := figure()) < goal:
+        time.sleep(1)
+        eventually(f"{what} beyond {before}, of {goal}", lambda before=before: figure() > before)
+
+
 class Followers(unittest.TestCase):
     def start_piped(self, host, name, command, **pipes):
         with open(host.path / f"{name}.out", "w") as out, open(host.path / f"{name}.log", "w") as log:
             host.processes[name] = subprocess.Popen(command.split(), cwd=host.path, stdout=out, stderr=log, **pipes)
         return host.processes[name]
 
+    def wait_caught_up(self, host, batches, mirrors):
+        """Waits until all batches are appended, and all followers have the order up to there. Returns its length."""
+        producers = [Lines(host.path / f"{name}-producer.out") for name in ("go", "python")]
+        reach("batches are appended", lambda: sum(one.count() for one in producers), batches)
+        last = max(int(json.loads(one.last)["first"][9:].split(".")[0]) for one in producers if one.last)
+        reference = Lines(host.path / "reference.out")
+        reach("the reference advances", lambda: reference.count() and json.loads(reference.last)["decree"], last + 1)
+        count, decree = reference.count(), json.loads(reference.last)["decree"]
+        for name in "go/copy.jsonl", "events.out":
+            reach(f"{name} grows", Lines(host.path / name).count, count)
+        reach("copy.db grows", lambda: rows_of(host.path / "python/copy.db"), count)
+        for port in mirrors:
+            reach("a mirror advances", lambda port=port: answer(port, "/status").get("checked", 0), decree)
+        return count
+
     def test_each_operation_comes_once_although_all_are_killed(self):
         # Its own nodes stay down. It holds the folders and ends the processes.
         with Cluster() as host:
             lasting = os.environ.get("CHAOS_FOR", "40s")
-            host.start("chaos", f"env TMPDIR={host.path}/chaos twostep chaos --for {lasting} --json")
+            lasting_s = int(lasting[:-1]) * {"s": 1, "m": 60}[lasting[-1]]
+            # The test ends it, once the followers have caught up.
+            host.start("chaos", f"env TMPDIR={host.path}/chaos twostep chaos --for {lasting_s + 10 * PATIENCE_S}s --json")
             chaos = host.processes["chaos"]
             self.addCleanup(chaos.wait)
             eventually("chaos begins", lambda: "READY" in host.log("chaos") or "round" in host.log("chaos"))
@@ -74,7 +135,7 @@ class Followers(unittest.TestCase):
                 self.enterContext(self.start_piped(host, name, command, stdin=subprocess.PIPE).stdin)
 
             draw, kills, batches = random.Random(1), 0, 0
-            until = time.monotonic() + 0.9 * int(lasting[:-1]) * {"s": 1, "m": 60}[lasting[-1]]
+            until = time.monotonic() + 0.9 * lasting_s
             while time.monotonic() < until and chaos.poll() is None:
                 for _ in range(draw.randrange(40)):
                     time.sleep(0.1)
@@ -89,6 +150,8 @@ class Followers(unittest.TestCase):
                 for name in chosen:
                     host.start(name, commands[name])
                 kills += len(chosen)
+            count = self.wait_caught_up(host, batches, mirrors)
+            chaos.send_signal(signal.SIGINT)
             self.assertEqual(chaos.wait(), 0)
             for name in steady:
                 self.assertIsNone(host.processes[name].poll(), host.log(name)[-2000:])
@@ -103,18 +166,18 @@ class Followers(unittest.TestCase):
             copy.close()
             for name, rows in copies.items():
                 common = min(len(rows), len(expected))
-                self.assertTrue(rows[:common] == expected[:common] and common > 0.9 * len(expected) > 0, (name, len(rows), len(expected)))
+                self.assertTrue(rows[:common] == expected[:common] and common >= count > 0, (name, len(rows), len(expected)))
                 places = [row[:2] for row in rows]
                 self.assertTrue(places == sorted(set(places)), name)
             appended = self.check_batches(host, expected)
-            self.assertGreater(appended, 0.8 * batches)
+            self.assertEqual(appended, batches)
 
             statuses = [answer(port, "/status") for port in mirrors]
             digests = [answer(port, "/digest") for port in mirrors]
             print(f"{kills} kills, {appended} batches, {[len(rows) for rows in copies.values()]} of {len(expected)} operations; {statuses} {digests}")
             print(host.log("chaos").splitlines()[-1])
             for status in statuses:
-                self.assertGreater(status["checked"], 0.9 * expected[-1][0])
+                self.assertGreaterEqual(status["checked"], expected[count - 1][0])
             if digests[0]["decree"] == digests[1]["decree"]:
                 self.assertEqual(digests[0], digests[1])
 

@@ -7,6 +7,7 @@ import os
 import random
 import threading
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import limits
@@ -86,22 +87,30 @@ class Libraries(WithGateway):
         eventually("it listens", lambda: listens(ports[1]))
         until = time.monotonic() + float(os.environ.get("CHAOS_S", 15))
         held, admitted, limit = [], [], limits.parse("7/year")
+        attempts = itertools.count()
+
+        def continues():
+            """A busy machine gets more time to show enough locks, and a limit that is reached."""
+            now = time.monotonic()
+            return now < until or now < until + PATIENCE_S and (len(held) <= 20 or max(Counter(admitted).values(), default=0) < 7)
 
         def contend(number):
             port = ports[number % 2]
             client = self.connect(port)
             storage = limits.storage.storage_from_string(f"redis://127.0.0.1:{port}")
             limiter = limits.strategies.SlidingWindowCounterRateLimiter(storage)
-            while (begun := time.monotonic()) < until:
+            while continues():
+                begun = time.monotonic()
                 with contextlib.suppress(redis.RedisError, pottery.exceptions.PrimitiveError):
-                    name = str(int(begun * 3))
+                    name = str(next(attempts) // 24)
                     if limiter.hit(limit, name):
                         admitted.append(name)
                     lock = pottery.Redlock(key="lock", masters={client}, auto_release_time=2)
                     if lock.acquire(blocking=False):
                         since = time.monotonic()
                         time.sleep(0.005)
-                        held.append((since, min(time.monotonic(), begun + 2)))
+                        if since < begun + 2:
+                            held.append((since, min(time.monotonic(), begun + 2)))
                         lock.release()
 
         with ThreadPoolExecutor(8) as pool:
@@ -114,7 +123,7 @@ class Libraries(WithGateway):
                 self.cluster.start_nodes([node])
                 time.sleep(1)
             list(contenders)
-        held = sorted(one for one in held if one[0] < one[1])
+        held = sorted(held)
         print(f"{len(held)} locks, {len(admitted)} admitted")
         self.assertGreater(len(held), 20)
         self.assertEqual([pair for pair in itertools.pairwise(held) if pair[0][1] > pair[1][0]], [])

@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
-from redis_support import Connection, Error, WithGateway, encode
+from redis_support import CHANGE_COLLECTIONS, Connection, Error, WithGateway, encode
 from support import eventually, free_port, listens
 
 VALUE_BYTES_MAX = (1 << 20) - 1
@@ -91,16 +91,8 @@ class Limits(WithGateway):
         self.assertEqual(int(self.redis.get("n")), 33 + sum(counter.result() for counter in counters))
 
     def test_a_script_changes_large_collections_in_a_loop(self):
-        script = """
-            for k = 1, 30000 do
-                redis.call('hset', KEYS[1], k, k) redis.call('pexpire', KEYS[1], 60000) redis.call('zadd', KEYS[2], -k, k)
-            end
-            for k = 1, 29999 do
-                redis.call('hdel', KEYS[1], redis.call('zrange', KEYS[2], 0, 0)[1]) redis.call('zrem', KEYS[2], 30001 - k)
-            end
-            redis.call('rename', KEYS[1], KEYS[3])
-            return redis.pcall('hset', KEYS[3], 1, 2, 3, ('x'):rep(2 ^ 20)).err ~= nil"""
-        self.assertEqual(self.redis.eval(script, 3, "hash", "set", "renamed"), 1)
+        """`measure_speeds.py` runs ten times as many rounds, which a busy machine cannot within the time limit."""
+        self.assertEqual(self.redis.eval(CHANGE_COLLECTIONS, 3, "hash", "set", "renamed", 3000), 1)
         self.assertEqual((self.redis.hgetall("renamed"), self.redis.zrange("set", 0, -1)), ({b"1": b"1"}, [b"1"]))
         self.assertGreater(self.redis.pttl("renamed"), 0)
 

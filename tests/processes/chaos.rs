@@ -127,17 +127,17 @@ fn a_former_liar_that_lacks_a_link_need_not_become_ready() {
     sound_run("--mode lean --only lie,missing-name,few-files --rounds 3 --seed 181");
 }
 
-/// Otherwise the tests above could not fail. A cut loses an answered call only if a sync takes longer than a
-/// commit. So the load is light, and with this seed syncs take at least 75 ms before all three cuts.
+/// Otherwise the tests above could not fail. With `told-early`, a cut loses a call only if commits are
+/// faster than syncs. So `measure_speeds.py` has that run, and `durable.rs` shows the loss on hung disks.
 #[test]
 #[ignore = "slow"]
 fn nodes_that_break_their_promises_are_found() {
-    for broken in ["ignored-syncs", "told-early"] {
-        let power_cuts = "--only kill-all --rounds 3 --seed 23197 --rate 200";
-        let verdict = failed_run(&format!("{power_cuts} --disk-fault lose-unsynced,{broken}"));
-        assert!(verdict["lost"].as_u64() > Some(0), "{broken}: {verdict}");
-        assert_eq!(verdict["linearizable"], false, "{broken}: {verdict}");
-    }
+    let power_cuts = "--only kill-all --rounds 3 --seed 23197 --rate 200";
+    let verdict = failed_run(&format!(
+        "{power_cuts} --disk-fault lose-unsynced,ignored-syncs"
+    ));
+    assert!(verdict["lost"].as_u64() > Some(0), "{verdict}");
+    assert_eq!(verdict["linearizable"], false, "{verdict}");
 }
 
 #[test]

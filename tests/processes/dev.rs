@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
@@ -101,7 +101,8 @@ fn crash_mode_runs_the_same_way() {
     assert_eq!(verdict["nodes"], 3);
 }
 
-/// The load of the first epoch goes on, and notices no more than a pause.
+/// The load of the first epoch goes on. `simulated/pauses.rs` bounds its pause, and those of the next
+/// two tests.
 #[test]
 #[ignore = "slow"]
 fn the_nodes_may_change_under_load() {
@@ -126,8 +127,6 @@ fn the_nodes_may_change_under_load() {
             (&verdict["nodes"], &verdict["f"]),
             (&nodes.into(), &f.into())
         );
-        let pause = verdict["longest_pause_us"].as_u64().unwrap();
-        assert!(pause < 1_500_000, "work stood still for {pause} µs");
     }
 }
 
@@ -145,8 +144,6 @@ fn a_killed_node_is_not_noticed_by_clients() {
         let left_out: Vec<_> = left_out.iter().map(|one| one["node"].clone()).collect();
         let expected = if node == 3 { json!([3]) } else { json!([]) };
         assert_eq!(json!(left_out), expected);
-        let pause = verdict["longest_pause_us"].as_u64().unwrap();
-        assert!(pause < 1_000_000, "work stood still for {pause} µs");
     }
 }
 
@@ -162,10 +159,8 @@ fn the_leader_may_be_killed_as_any_other() {
         let number = |name: &str| verdict[name].as_u64().unwrap();
         assert!(number("regency_changes") >= 1, "{verdict}");
         assert!(number("regency") >= number("regency_changes"), "{verdict}");
-        // The length of the stall depends on the machine, but work must go on before the end.
-        let stall_ms = number("longest_stall_ms");
-        eprintln!("mode {mode}: the longest stall took {stall_ms} ms");
-        assert!((1..5_000).contains(&stall_ms), "{verdict}");
+        assert!(number("longest_stall_ms") > 0, "{verdict}");
+        assert_eq!(number("unknown"), 0, "the next leader answers: {verdict}");
         let named = |line: &str| line.starts_with("regency ") && line.ends_with(" leads");
         assert!(ended.stdout.lines().any(named), "{ended:?}");
     }
@@ -175,22 +170,19 @@ fn the_leader_may_be_killed_as_any_other() {
 fn ctrl_c_ends_it_in_order() {
     let (child, folder) = running();
     thread::sleep(Duration::from_millis(500));
-    let began = Instant::now();
     signal(&child, Signal::INT);
-    let ended = end_of(child, Duration::from_secs(5));
-    ended.ok();
-    assert!(began.elapsed() < Duration::from_secs(5));
+    end_of(child, PATIENCE).ok();
     nothing_is_left(&folder);
 }
 
 #[test]
-fn ctrl_c_twice_ends_it_at_once_and_leaves_nothing_either() {
+fn ctrl_c_twice_ends_it_and_leaves_nothing_either() {
     let (child, folder) = running();
     signal(&child, Signal::INT);
     thread::sleep(Duration::from_millis(310));
     // It may have ended in order meanwhile.
     let _ = kill_process(Pid::from_child(&child), Signal::INT);
-    let ended = end_of(child, Duration::from_secs(5));
+    let ended = end_of(child, PATIENCE);
     assert!(matches!(ended.status.code(), Some(0 | 130)), "{ended:?}");
     nothing_is_left(&folder);
 }

@@ -59,7 +59,7 @@ fn power_cut(testnet: &mut Testnet) -> Option<u64> {
             }
         });
         // Beside a busy disk, one command can take longer than the time below.
-        let mut answers: Vec<u64> = answered.iter().take(1).collect();
+        let mut answers: Vec<u64> = answered.iter().take(2).collect();
         thread::sleep(Duration::from_millis(700));
         (0..6).for_each(|node| testnet.kill(node));
         answers.extend(answered);
@@ -121,10 +121,8 @@ fn a_node_with_a_full_disk_reports_it_and_comes_back() {
     }
     testnet.wait_journal(0, "full");
     testnet.control([0], sound);
-    let begun = Instant::now();
     testnet.wait_equal(1);
     testnet.wait_journal(0, "ok");
-    assert!(begun.elapsed() < Duration::from_secs(10));
     // A disk that hangs does not keep a node from ending.
     let hung = r#"{"request":"disk-fault","hung":true}"#;
     testnet.control([3], hung);

@@ -1,21 +1,16 @@
-//! Full disks under load: clients get clear errors, nothing is lost, and service is back soon after
-//! there is room again.
+//! Full disks under load: clients get clear errors, nothing is lost, and service is back once there is
+//! room again. `simulated/pauses.rs` bounds how soon.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{
     Ended, PATIENCE, Testnet, assert_clean, client, end_of, eventually, run, twostep,
 };
 
-/// How soon service must be back once there is room again.
-const BACK_WITHIN: Duration = Duration::from_secs(10);
-
-/// A call of another client with one second of patience; how it ended and how long that took.
-fn call(testnet: &Testnet) -> (Ended, Duration) {
-    let begun = Instant::now();
-    let ended = client(&testnet.client(1), "1s", "incr n");
-    (ended, begun.elapsed())
+/// A call of another client with one second of patience.
+fn call(testnet: &Testnet) -> Ended {
+    client(&testnet.client(1), "1s", "incr n")
 }
 
 fn set_full(testnet: &Testnet, nodes: &[usize], full: bool) {
@@ -61,9 +56,7 @@ fn without_room(full: &[usize], goes_on: bool) {
         if goes_on {
             acknowledge(patient_call().ok());
         } else {
-            let (ended, took) = call(&testnet);
-            ended.refused("twostep: no session: ");
-            assert!(took < Duration::from_secs(10), "refused after {took:?}");
+            call(&testnet).refused("twostep: no session: ");
         }
     }
     // The first leader tells its callers at once that it is busy.
@@ -72,14 +65,10 @@ fn without_room(full: &[usize], goes_on: bool) {
     }
 
     set_full(&testnet, full, false);
-    let begun = Instant::now();
     eventually("service is back", || {
-        let (ended, _) = call(&testnet);
+        let ended = call(&testnet);
         ended.status.success().then(|| acknowledge(&ended))
     });
-    let back = begun.elapsed();
-    println!("disks of {full:?} full: service was back after {back:?}");
-    assert!(back < BACK_WITHIN, "back after {back:?}");
 
     assert_clean(&end_of(bench, PATIENCE).json());
     run(twostep(&format!("check {history} --json"))).ok();

@@ -1,20 +1,15 @@
-//! One greedy client beside a good one: what the good one keeps of its throughput and latency, under
-//! the same leader.
+//! One greedy client beside a good one. `tests/interop/measure_speeds.py` measures what the good one
+//! keeps of its throughput and latency.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
 use twostep_sim::byzantine::greedy::{GREEDY_CLIENTS, GreedyEntry};
 
-use crate::support::{Testnet, assert_clean, positive, twostep};
+use crate::support::{Testnet, assert_clean, twostep};
 
-/// How often to measure, because the machine may be busy with something else.
+/// A busy machine may depose a leader, too. Each change doubles the timeout, so that ends.
 const ROUNDS: usize = 5;
-/// The least part of its throughput that the good client keeps.
-const PART: f64 = 1.0 / 3.0;
-/// The most that a lone call may take beside a greedy client, as a median. On a machine that is too
-/// busy for that, it may take three times as long as alone.
-const LONE_US: f64 = 10_000.0;
 
 /// A client that takes what it can get, until it is dropped.
 struct GreedyClient(Child);
@@ -47,34 +42,21 @@ impl Drop for GreedyClient {
     }
 }
 
-/// Operations per second under load, and the median time of a lone call in microseconds.
-fn measure(testnet: &Testnet) -> (f64, f64) {
-    let bench = |load: &str| {
-        let report = testnet.bench(load).ok().json();
-        assert_clean(&report);
-        report
-    };
-    let load = positive(&bench("--for 1s"), "/ops_per_s");
-    let lone = bench("--for 1s --clients 1 --pipeline 1");
-    (load, positive(&lone, "/p50_us"))
-}
-
 #[test]
 #[ignore = "slow"]
-fn a_good_client_keeps_its_share_beside_any_greedy_one() {
+fn a_good_client_is_served_beside_any_greedy_one_which_deposes_no_leader() {
     let testnet = Testnet::running(6, "--allow-misbehaviour --clients 2");
     let regency = || testnet.wait_status(1)["regency"].clone();
     for GreedyEntry { name, .. } in &GREEDY_CLIENTS {
-        let is_fair = |_| {
+        let keeps_leader = |_| {
             let before = regency();
-            let (alone, lone_before) = measure(&testnet);
             let mut greedy = GreedyClient::start(&testnet, name);
-            let (beside, lone_us) = measure(&testnet);
+            for load in ["--for 1s", "--for 1s --clients 1 --pipeline 1"] {
+                assert_clean(&testnet.bench(load).ok().json());
+            }
             assert!(greedy.still_runs(), "{name}");
-            eprintln!("{name}: {beside:.0} of {alone:.0} ops/s; a lone call: {lone_us} µs");
-            let quick = lone_us < LONE_US.max(lone_before / PART);
-            beside >= PART * alone && quick && regency() == before
+            regency() == before
         };
-        assert!((0..ROUNDS).any(is_fair), "{name} is never fair");
+        assert!((0..ROUNDS).any(keeps_leader), "{name} deposes each leader");
     }
 }

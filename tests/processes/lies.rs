@@ -91,7 +91,8 @@ fn clients_misbehave_only_where_their_cluster_allows_it() {
     }
 }
 
-/// Another leader takes over, and nothing is lost, reordered or executed twice.
+/// Another leader takes over, and nothing is lost, reordered or executed twice. `simulated/pauses.rs`
+/// bounds the pause, and that of the next test.
 #[test]
 #[ignore = "slow"]
 fn a_leader_that_lies_is_deposed() {
@@ -104,9 +105,8 @@ fn a_leader_that_lies_is_deposed() {
         assert!(number(&verdict, "regency_changes") >= 1, "{verdict}");
         let left_out = &verdict["learners_left_out"][0];
         assert_eq!(left_out["node"], liar["node"], "{verdict}");
-        let stall_ms = number(&verdict, "longest_stall_ms");
-        eprintln!("{strategy}: the longest stall took {stall_ms} ms");
-        assert!((1..4_000).contains(&stall_ms), "{verdict}");
+        assert!(number(&verdict, "longest_stall_ms") > 0, "{verdict}");
+        assert_eq!(verdict["unknown"], 0, "the next leader answers: {verdict}");
     }
 }
 
@@ -114,8 +114,8 @@ fn a_leader_that_lies_is_deposed() {
 #[ignore = "slow"]
 fn a_partition_stops_the_order_until_it_heals() {
     let (_, verdict) = dev("--for 6s --rate 1000 --partition-at 1s --heal-at 2500ms");
-    let stall_ms = number(&verdict, "longest_stall_ms");
-    assert!((1_400..6_000).contains(&stall_ms), "{verdict}");
+    assert!(number(&verdict, "longest_stall_ms") >= 1_400, "{verdict}");
+    assert_eq!(verdict["unknown"], 0, "waiting calls end: {verdict}");
 }
 
 /// Refusing a flood costs little: cheap checks come first, and each peer has a limit of verified
@@ -127,11 +127,10 @@ fn floods_are_refused_cheaply() {
         let flags = format!("--for 4s --rate 1000 --misbehave {strategy}");
         let (_, verdict) = dev(&flags);
         assert_eq!(number(&verdict, "regency_changes"), 0, "{verdict}");
-        for cost in verdict["costs"].as_array().unwrap() {
-            if cost["node"] == 3 {
-                continue;
-            }
-            assert!(number(cost, "refused") > 1_000, "{strategy}: {cost}");
+        let costs = verdict["costs"].as_array().unwrap();
+        for node in 0..3 {
+            let cost = costs.iter().find(|cost| cost["node"] == node).unwrap();
+            positive(cost, "/refused");
             positive(cost, "/refused_cpu_s");
         }
     }

@@ -1,8 +1,10 @@
 //! The limits of a gateway hold together: connections, calls, streams, sizes and memory.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Chain, Cursor, Read, Write};
 use std::net::TcpStream;
-use std::thread;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use rustix::process::Signal;
@@ -171,7 +173,7 @@ fn reach_at_once(limits: &Limits) -> f64 {
         .expect("200");
     let mut most = first.resident_bytes();
     while !reader.is_finished() {
-        thread::sleep(std::time::Duration::from_millis(50));
+        thread::sleep(Duration::from_millis(50));
         most = most.max(first.resident_bytes());
     }
     assert_eq!(reader.join().unwrap(), count);
@@ -228,6 +230,38 @@ fn a_long_line_is_whole_in_each_format_and_a_long_head_leaves_no_buffer() {
     assert!(head.iter().any(|it| it == "connection: close"), "{head:?}");
 }
 
+/// A reader that takes far too little to finish its line. The gateway would drop one that takes
+/// nothing for 30 s, and on a busy machine the other steps of a test can last that long.
+struct Stalled {
+    release: mpsc::Sender<()>,
+    reading: JoinHandle<Chain<Cursor<Vec<u8>>, BufReader<TcpStream>>>,
+}
+
+impl Stalled {
+    /// Enough to open the window of the connection again.
+    const SIP_BYTES: u64 = 256 << 10;
+    const SIP_EVERY: Duration = Duration::from_secs(10);
+
+    fn new(mut stream: BufReader<TcpStream>) -> Stalled {
+        let (release, released) = mpsc::channel();
+        let reading = thread::spawn(move || {
+            let mut taken = Vec::new();
+            while released.recv_timeout(Self::SIP_EVERY) == Err(RecvTimeoutError::Timeout) {
+                let mut sip = stream.by_ref().take(Self::SIP_BYTES);
+                sip.read_to_end(&mut taken).unwrap();
+            }
+            Cursor::new(taken).chain(stream)
+        });
+        Stalled { release, reading }
+    }
+
+    /// The whole stream, from its beginning.
+    fn resume(self) -> impl BufRead {
+        drop(self.release);
+        self.reading.join().unwrap()
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn readers_that_stall_within_a_line_take_turns_and_get_all_of_it() {
@@ -239,12 +273,12 @@ fn readers_that_stall_within_a_line_take_turns_and_get_all_of_it() {
     let [first, second] = [(); 2].map(|()| {
         let mut one = stream(port, &format!("from={decree}"), "");
         assert!(!one.fill_buf().unwrap().is_empty());
-        one
+        Stalled::new(one)
     });
     append(port, "a", b"tea");
-    assert!(operations(first).take(2).eq([&text, "dGVh"]));
+    assert!(operations(first.resume()).take(2).eq([&text, "dGVh"]));
     testnet.signal(process, Signal::TERM);
-    let rest = std::io::read_to_string(second).unwrap();
+    let rest = std::io::read_to_string(second.resume()).unwrap();
     assert!(operations(rest.as_bytes()).next() == Some(text));
     assert!(rest.lines().last().unwrap().contains("this gateway ends"));
 }

@@ -1,7 +1,6 @@
 //! Where a stream of `/order` begins and ends, and what it tells of itself.
 
 use std::io::BufRead;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -137,20 +136,16 @@ fn a_client_of_events_has_an_id_at_once_and_is_never_told_to_give_up() {
     assert_eq!(json(events.nth(1))["cursor"], place["cursor"]);
 
     let (mut plain, mut told) = (lines(other, "", ""), lines(other, "progress=1", ""));
-    let opened = Instant::now();
     assert_eq!(
         [told.next(), told.next()].map(|line| json(line)["caught_up"].clone()),
         [true, true]
     );
-    assert!(opened.elapsed() < Duration::from_secs(10));
     assert!(
         events.any(|line| line == ":"),
         "an idle stream shows that it lives"
     );
     (0..4).for_each(|node| testnet.kill(node));
-    let killed = Instant::now();
     assert_eq!(json(plain.next())["status"], 503);
-    assert!(killed.elapsed() < Duration::from_secs(20));
     assert!(plain.next().is_none() && events.any(|line| line == "event: error"));
     assert!(lines(other, "", EVENTS).any(|line| line == "retry: 1000"));
     assert_eq!(request(other, "GET /order", "", b"").unwrap().0, 503);

@@ -47,15 +47,16 @@ fn closed_and_open_loop_are_clean() {
         );
 
         // Two seconds at 500 calls per second make at least one sample.
-        load.operations = None;
+        load.operations = Some(1001);
         load.rate = Some(500);
-        load.duration = Some(Duration::from_secs(2));
         let mut samples = Vec::new();
         let report = run(load, |sample| samples.push(*sample)).unwrap();
         assert_clean(&report);
-        assert!((900..=1001).contains(&report.operations), "{report:#?}");
+        // No call is early. `measure_speeds.py` checks that few are late.
+        assert_eq!(report.operations, 1001);
+        assert!(report.seconds >= 2.0, "{report:#?}");
         assert!(
-            samples[0].second == 1 && (300..=700).contains(&samples[0].operations),
+            samples[0].second == 1 && samples[0].ops_per_s <= 501.0,
             "{samples:?}"
         );
     }
