@@ -127,8 +127,9 @@ fn a_former_liar_that_lacks_a_link_need_not_become_ready() {
     sound_run("--mode lean --only lie,missing-name,few-files --rounds 3 --seed 181");
 }
 
-/// Otherwise the tests above could not fail. With `told-early`, a cut loses a call only if commits are
-/// faster than syncs. So `measure_speeds.py` has that run, and `durable.rs` shows the loss on hung disks.
+/// Otherwise the tests above could not fail. With `told-early`, a cut loses a call only if commits
+/// are faster than syncs. So `measure_speeds.py` has that run, and `durable.rs` shows the loss on
+/// hung disks.
 #[test]
 #[ignore = "slow"]
 fn nodes_that_break_their_promises_are_found() {

@@ -101,8 +101,8 @@ fn crash_mode_runs_the_same_way() {
     assert_eq!(verdict["nodes"], 3);
 }
 
-/// The load of the first epoch goes on. `simulated/pauses.rs` bounds its pause, and those of the next
-/// two tests.
+/// The load of the first epoch goes on. `simulated/pauses.rs` bounds its pause, and those of the
+/// next two tests.
 #[test]
 #[ignore = "slow"]
 fn the_nodes_may_change_under_load() {

@@ -1,5 +1,5 @@
-//! Full disks under load: clients get clear errors, nothing is lost, and service is back once there is
-//! room again. `simulated/pauses.rs` bounds how soon.
+//! Full disks under load: clients get clear errors, nothing is lost, and service is back once there
+//! is room again. `simulated/pauses.rs` bounds how soon.
 
 use std::thread;
 use std::time::Duration;

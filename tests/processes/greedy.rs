@@ -1,5 +1,5 @@
-//! One greedy client beside a good one. `tests/interop/measure_speeds.py` measures what the good one
-//! keeps of its throughput and latency.
+//! One greedy client beside a good one. `tests/interop/measure_speeds.py` measures what the good
+//! one keeps of its throughput and latency.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};

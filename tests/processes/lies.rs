@@ -91,8 +91,8 @@ fn clients_misbehave_only_where_their_cluster_allows_it() {
     }
 }
 
-/// Another leader takes over, and nothing is lost, reordered or executed twice. `simulated/pauses.rs`
-/// bounds the pause, and that of the next test.
+/// Another leader takes over, and nothing is lost, reordered or executed twice.
+/// `simulated/pauses.rs` bounds the pause, and that of the next test.
 #[test]
 #[ignore = "slow"]
 fn a_leader_that_lies_is_deposed() {

@@ -13,8 +13,8 @@ use twostep_net::{
     RemoteEnd, SendOutcome, Service,
 };
 
-/// Makes a test of each function, with the attributes that this crate's `driver_test!` gives it. The
-/// compiler reports a function that the list lacks as unused.
+/// Makes a test of each function, with the attributes that this crate's `driver_test!` gives it.
+/// The compiler reports a function that the list lacks as unused.
 macro_rules! link_tests {
     ($($name:ident),+ $(,)?) => {
         mod tests {

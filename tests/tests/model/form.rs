@@ -15,8 +15,8 @@ impl Form {
     }
 }
 
-/// Makes the tests `small::NAME` and `full::NAME` of each function that takes a [`Form`]. Attributes
-/// go to the small one. The compiler reports a function that the list lacks as unused.
+/// Makes the tests `small::NAME` and `full::NAME` of each function that takes a [`Form`].
+/// Attributes go to the small one. The compiler reports a function that the list lacks as unused.
 macro_rules! test_both_forms {
     ($($(#[$attribute:meta])* $search:ident),+ $(,)?) => {
         mod small {

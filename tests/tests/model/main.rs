@@ -10,8 +10,8 @@
 //! cargo test --workspace --test model -- --ignored full::   the full form: minutes
 //! ```
 //! `--nocapture` prints figures and traces. The full form adds the third regency of mode `fab`, the
-//! fourth of modes `crash` and `lean`, two lying leaders among nine nodes, and S7, which needs three
-//! regencies.
+//! fourth of modes `crash` and `lean`, two lying leaders among nine nodes, and S7, which needs
+//! three regencies.
 //!
 //! Mode `lean` has a model of its own in `model/lean/`, described in `model/lean/decree.rs`.
 //! Another one, `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes

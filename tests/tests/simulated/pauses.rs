@@ -1,5 +1,6 @@
-//! How long calls pause at a fault or a change, on a LAN and with the default timeouts. The tests of
-//! `processes` tell the same stories without a bound, because a busy machine can prolong any pause.
+//! How long calls pause at a fault or a change, on a LAN and with the default timeouts. The tests
+//! of `processes` tell the same stories without a bound, because a busy machine can prolong any
+//! pause.
 
 use std::time::Duration;
 
