@@ -14,11 +14,14 @@ import urllib.error
 import urllib.parse
 import urllib.request
 from pathlib import Path
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 PATIENCE_S = 60
-COMMITS = {"0.2.0": "ddb22770", "0.3.0": "e06cae16"}
+COMMITS = {"0.2.0": "ddb22770", "0.3.0": "e06cae16", "0.4.0": "09e33fe5"}
+# The newest protocol version of each release, and of today's program.
+VERSIONS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
 NEWEST_VERSION = 4
 SWITCH = f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 30s --cluster admin-0"
 # Below the ports that the kernel gives to outgoing connections.
@@ -28,7 +31,16 @@ isolated = unittest.skipUnless(os.environ.get("ISOLATED"), "this machine permits
 
 def released(version):
     """The program of a release, which `run` builds."""
-    return f"{os.environ['RELEASES']}/{version}/twostep"
+    program = f"{os.environ['RELEASES']}/{version}/twostep"
+    assert os.path.exists(program), f"this test needs release {version}, so start tests/interop/run without --alone"
+    return program
+
+
+def extract_examples(release: str, folder: Path) -> Path:
+    """Copies the directory `examples` of a release into the folder."""
+    archive = subprocess.check_output(["git", "archive", COMMITS[release], "examples"], cwd=ROOT)
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    return folder / "examples"
 
 
 def listens(port):
@@ -148,6 +160,16 @@ class Cluster:
                 return {}
             control.sendall(json.dumps(request).encode() + b"\n")
             return json.loads(control.makefile().readline())
+
+    def http(self, method: str, path: str, body: bytes | None = None) -> tuple[int, Any]:
+        """The status code and the JSON of the gateway's answer."""
+        request = urllib.request.Request(self.url + path, body, method=method)
+        try:
+            with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                return response.status, json.load(response)
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, json.load(error)
 
     def rpc(self, method, attempts=300, **params):
         query = urllib.parse.urlencode({name: json.dumps(value) for name, value in params.items()})

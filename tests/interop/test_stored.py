@@ -1,8 +1,9 @@
-"""What releases 0.2.0 and 0.3.0 wrote serves today's gateways, mirrors and applications.
+"""What the releases since 0.2.0 wrote serves today's gateways, mirrors and applications.
 
 `tests/processes/formats/README.md` says what the archives hold.
 """
 
+import base64
 import json
 import re
 import shutil
@@ -104,3 +105,44 @@ class ThirdRelease(SecondRelease):
             cluster.run(SWITCH)
             self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="after=1")["tx_result"]["code"], 0)
             self.assertEqual(cluster.rpc("abci_query", data="k7")["response"]["value"], "Nw==")
+
+
+class FourthRelease(ThirdRelease):
+    release = "0.4.0"
+
+    def append(self, cluster, generation, sequence, operation):
+        return cluster.http("POST", f"/order/producers/till/append?generation={generation}&sequence={sequence}", operation)
+
+    def test_a_producer_repeats_and_continues_in_its_generation(self):
+        with Cluster() as cluster:
+            unpack(cluster, "log", self.release)
+            cluster.start_nodes()
+            cluster.start_gateway()
+            stored = json.loads((cluster.path / "producer.json").read_text())
+            generation = stored["generation"]
+            for sequence, operation in (30, b"before the snapshot"), (31, b"after the snapshot"):
+                first = stored["answers"][sequence]
+                self.assertEqual(self.append(cluster, generation, sequence, operation), (200, first | {"repeat": True, "next": 32}))
+            for holder, sequence, reason in (stored["fenced"], 32, "fenced"), (generation, 31, "reused"), (generation, 0, "taken"):
+                self.assertEqual(self.append(cluster, holder, sequence, b"other")[1]["reason"], reason)
+            status, answer = self.append(cluster, generation, 32, b"new")
+            self.assertEqual((status, answer["next"], answer["repeat"]), (200, 33, False))
+            names = cluster.http("GET", "/order/producers")[1]["producers"]
+            self.assertEqual([(one["name"], one["generation"]) for one in names], [("till", generation)])
+
+    def test_a_salvaged_cluster_keeps_cursors_and_fences_the_old_producer(self):
+        with Cluster() as cluster:
+            unpack(cluster, "log", self.release)
+            stored = json.loads((cluster.path / "producer.json").read_text())
+            unpack(cluster, "salvaged", self.release)
+            # Names belong to the client of the lost cluster.
+            shutil.rmtree(cluster.path / "client-0")
+            (cluster.path / "old-client").rename(cluster.path / "client-0")
+            cluster.start_nodes()
+            cluster.start_gateway()
+            status, page = cluster.http("GET", f"/order/page?from={stored['answers'][31]['cursor']}&until=newest")
+            self.assertEqual(status, 200, page)
+            operations = [base64.b64decode(one["operation_base64"]) for one in page["operations"]]
+            self.assertEqual(operations, [b"acknowledged", b"only voted for", b"salvaged"])
+            self.assertEqual(self.append(cluster, stored["generation"], 35, b"zombie")[1]["reason"], "fenced")
+            self.assertEqual(cluster.http("GET", "/order/producers/till")[1]["next"], 35)
