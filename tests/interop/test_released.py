@@ -6,6 +6,7 @@ and `a.b,c` stands for `a.b` and `a.c`.
 `cosmjs.js` uses the WebSocket of the RPC.
 """
 
+import contextlib
 import itertools
 import json
 import re
@@ -65,6 +66,16 @@ class Released(unittest.TestCase):
     def has_fields(self, place, value):
         self.has(place, fields(value))
 
+    def has_soon(self, place, names):
+        """For what background tasks report some time after the start. If a name never comes, `has` says which."""
+        with contextlib.suppress(AssertionError):
+            eventually(place, lambda: set(names()) >= set(RELEASED[place]))
+            return
+        self.has(place, names())
+
+    def has_metrics(self, place, port):
+        self.has_soon(place, lambda: re.findall(r"# TYPE (\w+)", get(port, "/metrics")[1]))
+
     def test_the_keys_of_files(self):
         def keys(cluster, file):
             return fields(tomllib.loads((cluster.path / file).read_text()))
@@ -82,6 +93,7 @@ class Released(unittest.TestCase):
                 "set": "set window=512",
                 "rekey": f"rekey 3 {node}",
                 "admins": f"admins --add {client}",
+                "retention": "set retention=30d",
             }
             for name, change in changes.items():
                 cluster.run(f"twostep cluster {change} --out {name} --yes --cluster admin-0")
@@ -108,7 +120,7 @@ class Released(unittest.TestCase):
             self.has_fields("status", json.loads(get(port, "/status")[1]))
             self.has_fields("status", last_line(cluster, "twostep status --json --dir node-0"))
             self.has_fields("status of a node that is down", last_line(cluster, "twostep status --json --dir node-3"))
-            self.has("/metrics", re.findall(r"# TYPE (\w+)", get(port, "/metrics")[1]))
+            self.has_metrics("/metrics", port)
             known = [name for name in RELEASED["control"] if "unknown variant" not in str(cluster.control(0, request=name))]
             self.has("control", known)
 
@@ -129,7 +141,7 @@ class Released(unittest.TestCase):
             for name, port in ("gateway", cluster.http_port), ("mirror", mirror):
                 eventually("it is ready", lambda port=port: get(port, "/readyz")[0] == 200)
                 self.has(f"routes of a {name}", [route for route in RELEASED[f"routes of a {name}"] if get(port, route)[0] == 200])
-                self.has(f"/metrics of a {name}", re.findall(r"# TYPE (\w+)", get(port, "/metrics")[1]))
+                self.has_metrics(f"/metrics of a {name}", port)
             self.has("state-machine.toml", tomllib.loads((cluster.path / "mirror/state-machine.toml").read_text()))
 
     def test_named_producers_over_http(self) -> None:
@@ -152,6 +164,44 @@ class Released(unittest.TestCase):
             for place in "GET /order/producers", "GET /order/producers/NAME", "DELETE /order/producers/NAME":
                 check(place)
 
+    def test_consumers_pages_and_the_retention(self):
+        with Cluster("--order") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+
+            def check(place, query="", body=None, status=200):
+                method, path = place.split()[:2]
+                code, answer = cluster.http(method, path + query, body)
+                self.assertEqual(code, status, answer)
+                self.has_fields(place, answer)
+                return answer
+
+            def append(sequence, operation):
+                return f"?generation={generation}&sequence={sequence}", operation
+
+            generation = check("POST /order/producers/NAME")["generation"]
+            first, last = (check("POST /order/producers/NAME/append", *append(sequence, b"tea"))["cursor"] for sequence in (0, 1))
+            check("POST /order/producers/NAME/append that is refused", *append(1, b"milk"), status=422)
+            check("GET /order/end")
+            check("GET /order/page", "?from=oldest&until=newest&details=1")
+            lines = get(cluster.http_port, "/order?from=oldest&limit=2&details=1")[1].splitlines()
+            self.has_fields("GET /order with details", list(map(json.loads, lines)))
+
+            check("PUT /order/consumers/NAME", body=json.dumps({"cursor": last, "digest": "abc"}).encode())
+            check("PUT /order/consumers/NAME that is refused", body=json.dumps({"cursor": first}).encode(), status=409)
+            check("GET /order/consumers")
+            for command in "consumers", "cluster show":
+                self.has_fields(command, last_line(cluster, f"twostep {command} --json --cluster admin-0"))
+            port = cluster.ops_port
+
+            def counters():
+                return fields(json.loads(re.sub("@[0-9a-f]{32}", "@CLIENT", get(port, "/status")[1]))["counters"])
+
+            self.has_soon("later counters", counters)
+            for route in RELEASED["routes of a node that may stop"]:
+                eventually(route, lambda route=route: get(port, route)[0] == 200)
+            check("DELETE /order/consumers/NAME")
+
     def redis(self, cluster, command):
         with socket.create_connection(("127.0.0.1", cluster.redis_port), PATIENCE_S) as stream:
             stream.sendall(f"{command}\r\n".encode())
@@ -164,6 +214,7 @@ class Released(unittest.TestCase):
             "sim --rules s1-literal --seeds 0..5000",
             "bench --for 1s --rate 100",
             "bench --order --for 1s --rate 100",
+            "bench --producers 1 --for 1s --rate 100",
             "bench --baseline --rounds 1 --for 200ms",
             "bench --laggard --missed 1000 --for 1s --rate 1000",
             "dev --for 2s --rate 100 --misbehave double-voter",
@@ -183,6 +234,15 @@ class Released(unittest.TestCase):
             urllib.request.urlopen(button, timeout=PATIENCE_S).close()
             cluster.terminate("dev")
 
+    def test_the_routes_of_the_development_server(self):
+        page = free_port()
+        with Cluster() as cluster:
+            cluster.start("dev", f"twostep dev --order --no-browser --port {page + 1}")
+            eventually("the gateway is ready", lambda: get(page + 1, "/readyz")[0] == 200)
+            for route in RELEASED["routes of dev --order"]:
+                eventually(route, lambda route=route: get(page, route)[0] == 200)
+            cluster.terminate("dev")
+
     def test_blocks_of_the_release_open_and_the_rpc_has_its_fields(self):
         with Cluster() as cluster:
             with tarfile.open(ROOT / "tests/processes/formats/0.1.0-all.tar.gz") as archive:
@@ -196,7 +256,7 @@ class Released(unittest.TestCase):
             for node in range(4):
                 port = free_port()
                 cluster.start(f"app-{node}", f"abci-store {port}")
-                cluster.start_node(node, f"--state-machine abci --abci tcp://127.0.0.1:{port}")
+                cluster.start_node(node, f"--state-machine abci --abci tcp://127.0.0.1:{port} --ops 127.0.0.1:{cluster.ops_port + node}")
                 if node == 0:
                     eventually("the state of the release", lambda: cluster.status(0).get("status", {}).get("digests") == digests)
             cluster.start_gateway()
@@ -222,3 +282,5 @@ class Released(unittest.TestCase):
                 self.has_fields("rpc error", json.load(response))
             cluster.run(f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 40s --cluster admin-0")
             self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="newer=1")["tx_result"]["code"], 0)
+            self.has_metrics("/metrics with a chain", cluster.ops_port)
+            self.has_metrics("/metrics of a gateway with a chain", cluster.http_port)

@@ -1,7 +1,8 @@
 //! The commands, flags and variables, and the keys of a node's file.
 //!
 //! `commands.txt` has entries `COMMAND: WORD WORD …;`. A word is a flag, a value of a flag, or
-//! `TUNABLES` for the flags of all keys in the first entry.
+//! `TUNABLES` for the flags of all keys in the first entry. The second entry has the keys that only
+//! `node` takes as flags.
 
 use std::process::Command;
 
@@ -17,6 +18,14 @@ fn entries() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
 
 fn tunables() -> Vec<&'static str> {
     entries().next().unwrap().1
+}
+
+fn later_tunables() -> Vec<&'static str> {
+    entries().nth(1).unwrap().1
+}
+
+fn commands() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
+    entries().skip(2)
 }
 
 fn help(command: &str) -> String {
@@ -51,7 +60,7 @@ fn takes_tunables(command: &str) -> bool {
 
 #[test]
 fn each_command_has_its_flags_and_their_values() {
-    for (command, words) in entries().skip(1) {
+    for (command, words) in commands() {
         let help = help(command);
         for word in words {
             let is_there = match word {
@@ -69,7 +78,7 @@ fn each_command_has_its_flags_and_their_values() {
 /// A flag is promised for ever, so each new one is a decision.
 #[test]
 fn each_flag_is_in_the_list() {
-    for (command, words) in entries().skip(1) {
+    for (command, words) in commands() {
         for flag in flags(&help(command)) {
             let key = flag.trim_start_matches('-').replace('-', "_");
             let is_tunable = words.contains(&"TUNABLES") && tunables().contains(&key.as_str());
@@ -82,7 +91,7 @@ fn each_flag_is_in_the_list() {
 /// One table makes the variables and the keys of `config.toml`.
 #[test]
 fn each_variable_sets_its_key() {
-    for key in tunables() {
+    for key in [tunables(), later_tunables()].concat() {
         let variable = format!("TWOSTEP_{}", key.to_uppercase());
         let (set, _) = overrides_of_environment([(variable.into(), "1".into())]).unwrap();
         assert_eq!(Vec::from_iter(set.iter().map(|one| one.key)), [key]);
