@@ -12,10 +12,17 @@ import threading
 import time
 import unittest
 import urllib.request
+from pathlib import Path
 
-from support import PATIENCE_S, ROOT, Cluster, eventually, free_port, get
-
-EXAMPLES = ROOT / "examples/order"
+from support import (
+    PATIENCE_S,
+    ROOT,
+    Cluster,
+    eventually,
+    extract_examples,
+    free_port,
+    get,
+)
 
 
 def rows_of_database(path):
@@ -44,13 +51,18 @@ class LosesAnswerThenRefuses(http.server.BaseHTTPRequestHandler):
 
 
 class Examples(unittest.TestCase):
+    # The release whose examples run, if not today's.
+    release: str | None = None
     built: str
+    sources: Path
 
     @classmethod
     def setUpClass(cls):
         cls.built = cls.enterClassContext(tempfile.TemporaryDirectory())
+        examples = extract_examples(cls.release, Path(cls.built)) if cls.release else ROOT / "examples"
+        cls.sources = examples / "order"
         for name in "producer", "replica":
-            subprocess.run(["go", "build", "-o", f"{cls.built}/{name}", EXAMPLES / f"{name}.go"], check=True)
+            subprocess.run(["go", "build", "-o", f"{cls.built}/{name}", cls.sources / f"{name}.go"], check=True)
 
     def check_rolling_deployment(self, replica, rows):
         with Cluster("--state-machine null") as cluster:
@@ -75,7 +87,7 @@ class Examples(unittest.TestCase):
             append_and_compare(3)
 
     def test_a_second_python_replica_doubles_nothing_and_takes_over(self):
-        self.check_rolling_deployment(f"{sys.executable} {EXAMPLES}/replica.py", rows_of_database)
+        self.check_rolling_deployment(f"{sys.executable} {self.sources}/replica.py", rows_of_database)
 
     def test_a_second_go_replica_doubles_nothing_and_takes_over(self):
         self.check_rolling_deployment(f"{self.built}/replica", rows_of_file)
@@ -106,7 +118,7 @@ class Examples(unittest.TestCase):
                 self.assertTrue([base64.b64decode(json.loads(line)["operation_base64"]) for line in stream] == lines)
 
     def test_the_python_producer_fails_over_resumes_and_stops_when_fenced(self) -> None:
-        self.check_named_producer([sys.executable, f"{EXAMPLES}/producer.py"])
+        self.check_named_producer([sys.executable, f"{self.sources}/producer.py"])
 
     def test_the_go_producer_fails_over_resumes_and_stops_when_fenced(self) -> None:
         self.check_named_producer([f"{self.built}/producer"])
@@ -116,8 +128,12 @@ class Examples(unittest.TestCase):
         threading.Thread(target=server.serve_forever).start()
         self.addCleanup(server.shutdown)
         url = f"http://127.0.0.1:{server.server_port}"
-        for command in [f"{self.built}/producer", url], [sys.executable, EXAMPLES / "producer.py", url]:
+        for command in [f"{self.built}/producer", url], [sys.executable, self.sources / "producer.py", url]:
             with self.subTest(command[0]):
                 done = subprocess.run(command, input="tea\n", check=False, capture_output=True, text=True, timeout=PATIENCE_S)
                 self.assertEqual((done.returncode, done.stdout), (1, ""))
                 self.assertRegex(done.stderr, "the next one may be.*the gateway's words")
+
+
+class FourthRelease(Examples):
+    release = "0.4.0"

@@ -29,6 +29,7 @@ from support import (
     ROOT,
     Cluster,
     eventually,
+    extract_examples,
     get,
     listens,
 )
@@ -93,7 +94,7 @@ STARTS = {
     ),
 }
 # An earlier manual prints its own number here.
-NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [23]")
+NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [234]")
 PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26656, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
@@ -133,12 +134,15 @@ def end_session(leader):
 class Shell(contextlib.ExitStack):
     """One bash in a new folder. Its user answers each question with yes."""
 
-    def __init__(self):
+    def __init__(self, examples_release=None):
         super().__init__()
         self.outputs = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.folder, self.count = self.outputs / "work", 0
         (self.folder / "target").mkdir(parents=True)
-        (self.folder / "examples").symlink_to(ROOT / "examples")
+        if examples_release:
+            extract_examples(examples_release, self.folder)
+        else:
+            (self.folder / "examples").symlink_to(ROOT / "examples")
         self.keyboard, self.terminal = pty.openpty()
         self.callback(os.close, self.keyboard)
         self.callback(os.close, self.terminal)
@@ -192,6 +196,8 @@ class Reader(unittest.TestCase):
     # With a commit and a colon, the manual of that release.
     edition = ""
     manual = MANUAL
+    # The release whose examples the commands start, if not today's.
+    examples_release: str | None = None
 
     def __init_subclass__(cls):
         for page in cls.manual:
@@ -209,7 +215,7 @@ class Reader(unittest.TestCase):
             next(one for one in own_blocks(self.edition + other) if one.heading == heading)
             for other, heading in starts
         ]
-        with Shell() as shell:
+        with Shell(self.examples_release) as shell:
             if page == "docs/migrating.md":
                 archive = ROOT / "tests/processes/formats/687b014.tar.gz"
                 shell.type(f"tar xzf {archive} --no-same-owner fab && mv fab old\n")
@@ -238,6 +244,14 @@ class ThirdReleaseCommands(Reader):
 
     edition = COMMITS["0.3.0"] + ":"
     manual = ["README.md", "deploy/README.md", *pages.below(COMMITS["0.3.0"], "docs")]
+
+
+class FourthReleaseCommands(Reader):
+    """The manual and the examples of 0.4.0, with today's program."""
+
+    edition = COMMITS["0.4.0"] + ":"
+    manual = ["README.md", "deploy/README.md", *pages.below(COMMITS["0.4.0"], "docs")]
+    examples_release = "0.4.0"
 
 
 class Pages(unittest.TestCase):

@@ -15,7 +15,9 @@ import redis
 from support import (
     COMMITS,
     HERE,
+    NEWEST_VERSION,
     PATIENCE_S,
+    VERSIONS,
     Cluster,
     eventually,
     free_port,
@@ -175,10 +177,8 @@ class OldReaders:
             cluster.start_nodes()
             cluster.start("follower", f"{self.old} client follow --from 1 --json --cluster ../client-0")
             port = start_gateway(cluster, self.old)
-            for route in "p", f"p/append?generation={'0' * 32}&sequence=0", f"p/batch?generation={'0' * 32}&sequence=0":
-                self.assertEqual(post(port, f"/order/producers/{route}", b"never")[0], 404)
-            self.assertEqual(get(port, "/order/producers")[0], 404)
             executed, decree = append_with_names(cluster)
+            self.check_routes_of_producers(port)
 
             order = self.both(cluster, f"client follow --from 1 --until {decree} --json --cluster client-0")
             self.assertEqual([bytes.fromhex(json.loads(line)["operation"]) for line in order.splitlines()], executed)
@@ -193,38 +193,35 @@ class OldReaders:
                 self.check_proof([json.loads(line) for line in listed], order)
             self.check_snapshot_with_names(cluster)
 
+    def check_routes_of_producers(self, port):
+        for route in "p", f"p/append?generation={'0' * 32}&sequence=0", f"p/batch?generation={'0' * 32}&sequence=0":
+            self.assertEqual(post(port, f"/order/producers/{route}", b"never")[0], 404)
+        self.assertEqual(get(port, "/order/producers")[0], 404)
+
     def check_snapshot_with_names(self, cluster):
-        """The release verifies and copies it, but executes nothing on top of it."""
+        """The release verifies and copies it. It executes nothing on top of it, unless it has the cluster's version."""
         self.assertEqual(back_up(cluster, "twostep", "new"), cluster.run(f"{self.old} backup new"))
         self.assertEqual(back_up(cluster, self.old, "old"), cluster.run("twostep backup old"))
         cluster.run("twostep client put after 1 --cluster client-0")
         cluster.run(f"{self.old} restore new --dir restored --base-port {free_port()}")
         cluster.start("restored", f"{self.old} node --config node-0/config.toml")
-        cluster.start("mirror", f"{self.old} mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{free_port()}")
-        for name in "restored", "mirror":
-            self.assertEqual(cluster.processes[name].wait(PATIENCE_S), 1)
-            self.assertIn("the cluster needs protocol version 4", cluster.log(name))
-
-    def test_the_examples(self):
-        with Cluster("--state-machine null") as cluster:
-            cluster.start_nodes()
-            cluster.start_gateway()
-            (cluster.path / "replica.py").write_text(self.replica())
-            cluster.start("replica", f"{sys.executable} ../replica.py {cluster.url} copy.db")
-            producer = [sys.executable, "-c", pages.read(f"{COMMITS['0.3.0']}:examples/order/producer.py"), cluster.url]
-            copy = cluster.path / "replica/copy.db"
-            for count in 1, 2:
-                subprocess.run(producer, input=b"tea\nmilk\n", check=True, capture_output=True, timeout=PATIENCE_S)
-                eventually("the replica has all", lambda count=count: copied(copy) == [b"tea", b"milk"] * count)
-                cluster.terminate("gateway")
-                cluster.start_gateway()
+        port = free_port()
+        cluster.start("mirror", f"{self.old} mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{port}")
+        if VERSIONS[self.release] < NEWEST_VERSION:
+            for name in "restored", "mirror":
+                self.assertEqual(cluster.processes[name].wait(PATIENCE_S), 1)
+                self.assertIn(f"the cluster needs protocol version {NEWEST_VERSION}", cluster.log(name))
+            return
+        digest = cluster.status(0)["status"]["digests"]["application"]
+        eventually("the mirror has the state", lambda: digest in get(port, "/digest")[1])
+        for node in 1, 2, 3:
+            cluster.start(f"restored-{node}", f"{self.old} node --config ../restored/node-{node}/config.toml")
+        cluster.run(f"{self.old} join client-0 --cluster restored/client-0/cluster.toml")
+        self.assertEqual(json.loads(get(start_gateway(cluster, self.old), "/order/producers/p")[1])["next"], 6)
 
 
 class SecondRelease(OldReaders, unittest.TestCase):
     release, proof_flags, restore_flags = "0.2.0", "--no-marks", "--new-order"
-
-    def replica(self):
-        return pages.blocks(f"{COMMITS[self.release]}:docs/ordering.md", "python")[0].text
 
     def check_proof(self, listed, order):
         """This release lists all that was ordered, and does not say what was executed."""
@@ -237,9 +234,6 @@ class SecondRelease(OldReaders, unittest.TestCase):
 class ThirdRelease(OldReaders, unittest.TestCase):
     release, proof_flags, restore_flags = "0.3.0", "", ""
 
-    def replica(self):
-        return pages.read(f"{COMMITS[self.release]}:examples/order/replica.py")
-
     def check_proof(self, listed, order):
         self.assertEqual(placed(one for one in listed if one["executed"]), placed(map(json.loads, order.splitlines())))
         refused = {bytes.fromhex(one["operation"]) for one in listed if not one["executed"]}
@@ -247,6 +241,62 @@ class ThirdRelease(OldReaders, unittest.TestCase):
 
     def check_old_cursors(self, port, read, unread):
         self.assertEqual(first_after(port, read)["cursor"], unread)
+
+
+class FourthRelease(ThirdRelease):
+    release = "0.4.0"
+
+    def check_routes_of_producers(self, port):
+        self.assertEqual(json.loads(get(port, "/order/producers/p")[1])["next"], 6)
+
+    def test_consumers_a_signed_retention_and_survivors(self):
+        with Cluster(f"--order {SMALL} --admins 2 --admins-needed 2") as lost:
+            lost.start_nodes()
+            lost.run("twostep cluster set retention=30d consumer_hold=1GiB --out change --yes --cluster admin-0")
+            lost.run(f"{self.old} cluster sign change --cluster admin-1")
+            lost.run(f"{self.old} cluster submit change --cluster admin-1")
+            self.assertIn("retention = 30d, consumer_hold = 1GiB", lost.run(f"{self.old} cluster show --cluster admin-0"))
+            port = start_gateway(lost, "twostep")
+            read, unread = (append(port, operation)["cursor"] for operation in ("read", "unread"))
+            lost.run(f"twostep consumers set index {read} --digest abc --cluster client-0")
+            listed = json.loads(lost.run(f"{self.old} consumers --json --cluster admin-0"))
+            self.assertEqual((listed["name"], listed["cursor"], listed["digest"]), ("index", read, "abc"))
+
+            for name in lost.processes:
+                lost.stop(name)
+            for node in 1, 3:
+                self.assertEqual(lost.run(f"twostep backup saved-{node} --dir node-{node}"), lost.run(f"{self.old} backup saved-{node}"))
+            with Cluster(SMALL, make=f"restore {lost.path}/saved-1 {lost.path}/saved-3", program=self.old) as cluster:
+                cluster.start_nodes()
+                self.check_old_cursors(start_gateway(cluster, self.old), read, unread)
+
+
+class PythonExamples(unittest.TestCase):
+    """They need no program of a release."""
+
+    def test_those_of_the_second_release(self):
+        # That release has no producer, and its replica is a block of the manual.
+        self.check("0.3.0", pages.blocks(f"{COMMITS['0.2.0']}:docs/ordering.md", "python")[0].text)
+
+    def test_those_of_the_third_release(self):
+        self.check("0.3.0", pages.read(f"{COMMITS['0.3.0']}:examples/order/replica.py"))
+
+    def test_those_of_the_fourth_release(self):
+        self.check("0.4.0", pages.read(f"{COMMITS['0.4.0']}:examples/order/replica.py"))
+
+    def check(self, producer_release, replica):
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            (cluster.path / "replica.py").write_text(replica)
+            cluster.start("replica", f"{sys.executable} ../replica.py {cluster.url} copy.db")
+            producer = [sys.executable, "-c", pages.read(f"{COMMITS[producer_release]}:examples/order/producer.py"), cluster.url]
+            copy = cluster.path / "replica/copy.db"
+            for count in 1, 2:
+                subprocess.run(producer, input=b"tea\nmilk\n", check=True, capture_output=True, timeout=PATIENCE_S)
+                eventually("the replica has all", lambda count=count: copied(copy) == [b"tea", b"milk"] * count)
+                cluster.terminate("gateway")
+                cluster.start_gateway()
 
 
 class GoExamples(unittest.TestCase):

@@ -1,4 +1,4 @@
-"""A script gets the same exit statuses and the same output from today's program as from releases 0.2.0 and 0.3.0.
+"""A script gets the same exit statuses and the same output from today's program as from each release since 0.2.0.
 
 Both programs run `SCRIPT` on a cluster of their own. Today's JSON may have more fields.
 """
@@ -89,6 +89,37 @@ SINCE_THIRD_RELEASE = r"""
 0 # twostep backup later --previous saved --dir node-0 --decree $(twostep cluster snapshot --cluster admin-0)
 0 = twostep restore later --upgrade --dir upgraded > /dev/null && grep -o '^restored_[a-z]*' upgraded/client-0/cluster.toml
 """
+SINCE_FOURTH_RELEASE = r"""
+0 # seq 2 | twostep client append --producer import | cut -d ' ' -f 1
+0 { seq 3 | twostep client append --producer import --resume --json
+0 = seq 3 | twostep client append --producer import --resume
+65 = seq 1 | twostep client append --producer import --resume
+65 = printf 'one\rtwo' | twostep client append
+0 { curl -sf $GATEWAY/order/producers
+0 { curl -sf $GATEWAY/order/producers/import
+0 { curl -s -d tea "$GATEWAY/order/producers/import/append?generation=$(printf %032d 0)&sequence=3"
+0 = curl -s -o /dev/null -w '%{http_code}' $GATEWAY/order/producers/nobody
+0 { curl -sf "$GATEWAY/order/page?from=oldest&until=newest&details=1" | tr -d '\n'
+0 { curl -sf $GATEWAY/order/end
+0 # twostep consumers set index oldest
+0 - twostep consumers set index newest --digest abc
+65 = twostep consumers set index oldest
+0 { twostep consumers --json
+0 { curl -sf $GATEWAY/order/consumers
+0 = twostep consumers delete index
+65 = twostep consumers delete nobody
+0 # twostep cluster set retention=30d consumer_hold=1GiB --yes --cluster admin-0
+2 = twostep cluster set retention=7 --yes --cluster admin-0
+0 { twostep cluster show --json --cluster admin-0
+0 = twostep cluster show | grep -o 'retention = .*'
+0 - twostep safe-to-stop --dir node-3 --wait 50s
+0 - twostep status --quorum --dir .
+0 - for k in 0 1; do twostep backup survivor-$k --dir node-$k || exit; done
+0 - twostep restore survivor-0 survivor-1 --dir salvaged
+0 - cp -r client-0 joined && twostep join joined --cluster salvaged/client-0/cluster.toml
+1 - rm survivor-0/tail && twostep backup survivor-0
+0 = twostep testnet --order --dir ordering > /dev/null && grep '^state_machine' ordering/node-0/config.toml
+"""
 WITHOUT_NODES = r"""
 69 = twostep client put a 1 --timeout 1s
 69 = twostep client get a --timeout 1s
@@ -144,6 +175,9 @@ class Scripts(unittest.TestCase):
 
     def test_third_release(self):
         self.compare("0.3.0", SCRIPT.rstrip() + SINCE_THIRD_RELEASE)
+
+    def test_fourth_release(self):
+        self.compare("0.4.0", SCRIPT.rstrip() + SINCE_THIRD_RELEASE.rstrip() + SINCE_FOURTH_RELEASE)
 
     def compare(self, release, script):
         old, new = (transcript(program, release, script) for program in (released(release), shutil.which("twostep")))

@@ -209,6 +209,9 @@ class Releases(unittest.TestCase):
     def test_a_chain_and_a_gateway_of_0_3_0_go_on_through_the_upgrade(self):
         self.upgrade_from(released("0.3.0"))
 
+    def test_a_chain_and_a_gateway_of_0_4_0_go_on_through_the_upgrade(self):
+        self.upgrade_from(released("0.4.0"))
+
     def upgrade_from(self, old):
         with Chain(False, "--clients 3 --window 16 --checkpoint-every 8 --snapshot-every 32", program=old) as chain:
             for node in NODES:

@@ -12,6 +12,7 @@ from support import (
     NEWEST_VERSION,
     PATIENCE_S,
     SWITCH,
+    VERSIONS,
     Cluster,
     eventually,
     free_port,
@@ -24,8 +25,10 @@ from support import (
 class Counter(threading.Thread):
     """Counts up a key of its own, and reads it. Any failed or wrong call ends it."""
 
-    def __init__(self, name, increment, read):
+    def __init__(self, name, increment, read, is_stored=True):
         super().__init__(name=name, daemon=True)
+        # Whether the key-value store has the count.
+        self.is_stored = is_stored
         self.increment, self.read = increment, read
         self.count, self.error, self.ends = 0, None, False
         self.start()
@@ -52,6 +55,11 @@ class Upgrade:
     def setUp(self):
         self.programs = {"old": released(self.release), "new": "twostep"}
         self.old = self.programs["old"]
+        # Otherwise the command of the switch succeeds at any time, and changes nothing.
+        self.has_older_version = VERSIONS[self.release] < NEWEST_VERSION
+
+    def configure(self, cluster):
+        """Changes settings that only this release has, before the load begins."""
 
     def begin_readers(self, cluster):
         """Starts what reads the order of this release. The result checks it at the end."""
@@ -79,6 +87,7 @@ class Upgrade:
             for node in range(4):
                 cluster.start(f"node-{node}", f"{self.old} node --config config.toml --first-start")
             cluster.wait_ready()
+            self.configure(cluster)
             counters = self.counters(cluster, "old", "client-0", "client-1") + self.counters(cluster, "new", "client-2", "client-3")
             cluster.start("load", f"{self.old} bench --cluster ../client-4 --for 10m --rate 500 --history calls")
 
@@ -94,7 +103,8 @@ class Upgrade:
             all_go_on()
             self.assertEqual(versions(), [self.release] * 4)
             for node in range(4):
-                self.assertRaises(AssertionError, cluster.run, SWITCH)
+                if self.has_older_version:
+                    self.assertRaises(AssertionError, cluster.run, SWITCH)
                 self.replace(cluster, node, "twostep")
                 all_go_on()
             self.assertNotIn(self.release, versions())
@@ -117,7 +127,7 @@ class Upgrade:
             for node in range(4):
                 cluster.stop(f"node-{node}")
             cluster.start_nodes()
-            for counter in counters:
+            for counter in filter(lambda counter: counter.is_stored, counters):
                 self.assertEqual(cluster.run(f"{self.old} client get {counter.name} --cluster client-0"), f"{counter.count}\n")
             eventually("equal digests", lambda: len({str(cluster.status(node)["status"]["digests"]) for node in range(4)}) == 1)
             check_readers()
@@ -191,9 +201,14 @@ class FromSecondRelease(Upgrade, unittest.TestCase):
 
         def check():
             self.assertEqual(append(), first | {"repeat": True})
-            # A mirror is a replica: it follows the cluster up to the switch, and then needs the new program.
-            self.assertEqual(cluster.processes["old-mirror"].wait(PATIENCE_S), 1)
-            self.assertIn(f"the cluster needs protocol version {NEWEST_VERSION}", cluster.log("old-mirror"))
+            if self.has_older_version:
+                # A mirror is a replica: it follows the cluster up to the switch, and then needs the new program.
+                self.assertEqual(cluster.processes["old-mirror"].wait(PATIENCE_S), 1)
+                self.assertIn(f"the cluster needs protocol version {NEWEST_VERSION}", cluster.log("old-mirror"))
+            else:
+                digest = cluster.status(0)["status"]["digests"]["application"]
+                eventually("the old mirror has the state", lambda: digest in get(port, "/digest")[1])
+                self.assertEqual(cluster.terminate("old-mirror"), 0)
             cluster.start("old-mirror", f"twostep mirror --cluster ../client-5 --dir . --ops 127.0.0.1:{port}")
             cluster.run("twostep client put last 1 --cluster client-0")
             for mirror in port, port + 1:
@@ -219,3 +234,54 @@ class FromThirdRelease(FromSecondRelease):
                 cluster.start(f"node-{node}", f"{self.old} node --config config.toml")
             cluster.wait_ready()
             self.assertGreater(int(cluster.run("twostep cluster snapshot --wait 1s --cluster admin-0")), 0)
+
+
+class FromFourthRelease(FromSecondRelease):
+    release = "0.4.0"
+
+    def counters(self, cluster, age, command_folder, gateway_folder):
+        """Also a named producer, whose count is its next sequence. A named consumer commits each of its cursors."""
+        port = free_port()
+        listen = f"--timeout 30s --http 127.0.0.1:{port}"
+        cluster.start(f"{age}-producer", f"{self.programs[age]} gateway --cluster ../{gateway_folder} {listen}")
+        eventually("the gateway is ready", lambda: get(port, "/readyz")[0] == 200)
+
+        def ask(method, path, body):
+            request = urllib.request.Request(f"http://127.0.0.1:{port}/order/{path}", body, method=method)
+            with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                return json.load(response)
+
+        generation = ask("POST", f"producers/{age}", b"")["generation"]
+        appended = []
+
+        def send(sequence):
+            return ask("POST", f"producers/{age}/append?generation={generation}&sequence={sequence}", b"tea")
+
+        def append(_):
+            appended.append(send(len(appended)))
+            return appended[-1]["next"]
+
+        def repeat_and_commit(_):
+            last = appended[-1]
+            self.assertEqual(send(len(appended) - 1), last | {"repeat": True})
+            committed = ask("PUT", f"consumers/{age}", json.dumps({"cursor": last["cursor"]}).encode())
+            self.assertEqual(committed["cursor"], last["cursor"])
+            return last["next"]
+
+        producer = Counter(f"{age}-producer", append, repeat_and_commit, is_stored=False)
+        self.addCleanup(setattr, producer, "ends", True)
+        return [*super().counters(cluster, age, command_folder, gateway_folder), producer]
+
+    def configure(self, cluster):
+        cluster.run(f"{self.old} cluster set retention=30d --yes --cluster admin-0")
+
+    def begin_readers(self, cluster):
+        check_others = super().begin_readers(cluster)
+
+        def check():
+            check_others()
+            self.assertEqual(json.loads(cluster.run("twostep cluster show --json --cluster admin-0"))["retention"], "30d")
+            listed = cluster.run("twostep consumers --json --cluster admin-0").splitlines()
+            self.assertEqual(sorted(json.loads(line)["name"] for line in listed), ["new", "old"])
+
+        return check
