@@ -6,6 +6,7 @@ use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::disk::DiskFate;
 use twostep_sim::factory::Honest;
 use twostep_sim::membership::Membership;
+use twostep_sim::testing::limits;
 use twostep_sim::world::World;
 
 use crate::epochs::{T0, changing, finish, members, replaced, run_until, scenario};
@@ -122,4 +123,38 @@ fn a_node_does_not_leave_with_the_only_certificate_of_the_end() {
     world.run(T0 * 3, |_| false).unwrap();
     world.stop(NodeId(1)).unwrap();
     finish(&mut world).unwrap();
+}
+
+/// The late learner never executes the change, so only the snapshot tells it where the epoch ends.
+/// Node 1 dies, so the end needs the late learner.
+#[test]
+fn a_snapshot_after_a_change_tells_a_learner_where_the_epoch_ends() {
+    const LATE: NodeId = NodeId(2);
+    for model in [Crash, Lean] {
+        let mut scenario = scenario(model);
+        scenario.limits = limits(16, 2, 4);
+        // With a longer log, the late learner would pull the change.
+        scenario.tuning.log_decrees_max = 16;
+        // Otherwise the leader proposes all decrees up to the end at once.
+        scenario.tuning.in_flight_max = 1;
+        let mut world = World::new(scenario, 1, &Honest, false);
+        run_until(&mut world, |world| world.committed > 0);
+        world.restart(LATE, DiskFate::Kept, T0 * 20).unwrap();
+        run_until(&mut world, |world| world.decrees().0 > 48);
+        world.reconfigure(&members(model));
+        run_until(&mut world, |world| world.end().is_some());
+        let decided = world.decrees();
+        run_until(&mut world, |world| world.decrees() > decided.plus(6));
+        // The order stands still below the end, until the late learner has a state.
+        (0..4).for_each(|to| world.lose(&[0, 1, 2, 3], to, "Propose", u32::MAX));
+        run_until(&mut world, |world| world.snapshots_installed > 0);
+        let installed = world.delivered_by(LATE);
+        let end = world.end().expect("the epoch has not ended");
+        assert!((decided..end).contains(&installed), "{model}: {installed}");
+        world.stop(NodeId(1)).unwrap();
+        world.clear_intercepts();
+        finish(&mut world).unwrap();
+        assert_eq!(world.configuration().epoch().0, 1, "{model}");
+        assert_eq!(world.snapshots_installed, 1, "{model}: it keeps its state");
+    }
 }
