@@ -25,6 +25,8 @@
 
 pub mod client_auth;
 mod dispatch;
+#[cfg(test)]
+mod dispatch_tests;
 pub mod dispersal;
 mod forwarding;
 pub(crate) mod gate;

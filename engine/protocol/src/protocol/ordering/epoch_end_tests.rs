@@ -8,7 +8,7 @@ use crate::machine::{Input, Machine, Replies};
 use crate::message::batch::Batch;
 use crate::message::{
     Birth, Certificate, Checkpoint, CheckpointSignature, EpochDecision, Message, NextEpoch,
-    SignedCheckpoint,
+    SignedCheckpoint, Status,
 };
 use crate::protocol::Replica;
 use crate::protocol::testing::{Effect, TestNode, cluster, identity, setup};
@@ -117,6 +117,23 @@ impl Learner {
         learner
     }
 
+    /// It has the end in its journal and holds the certificate. The others have acknowledged nothing.
+    fn alone_at_end() -> Learner {
+        let mut learner = Learner::new(first_epoch());
+        learner.step(Input::Epoch(EpochDecision::Ends(next_epoch())));
+        learner.execute(Decree(1));
+        learner.execute(END);
+        learner.sync();
+        learner.receive(OTHERS[0], Message::Birth(Box::new(birth())));
+        learner
+    }
+
+    /// Whether it has left the epoch after this many T0 more.
+    fn leaves_within(&mut self, t0s: u32) -> bool {
+        (0..t0s).for_each(|_| self.sync());
+        self.told().has_left
+    }
+
     fn step(&mut self, input: Input<'_>) {
         let node = &mut self.0;
         node.replica.step(node.now, input, &mut node.recorder);
@@ -177,6 +194,42 @@ fn a_learner_leaves_the_epoch_only_after_its_journal_has_synced_the_end() {
     assert!(!learner.told().has_left);
     learner.sync();
     assert!(learner.told().has_left);
+}
+
+/// The next epoch needs two states, and this node has the only one.
+#[test]
+fn the_wait_for_a_needed_learner_begins_again_while_it_catches_up() {
+    for catches_up in [false, true] {
+        let mut learner = Learner::alone_at_end();
+        assert!(!learner.leaves_within(10));
+        if catches_up {
+            let ack = Message::Ack {
+                learned: Decree(1),
+                time: Timestamp::NONE,
+            };
+            learner.receive(OTHERS[1], ack);
+        }
+        assert_eq!(learner.leaves_within(10), !catches_up);
+        assert!(learner.leaves_within(10));
+    }
+}
+
+/// A learner that gave its state up still learns, and acknowledges the end.
+#[test]
+fn learners_without_a_state_do_not_count_as_its_holders() {
+    for diverged in [false, true] {
+        let mut learner = Learner::alone_at_end();
+        let status = Status {
+            learned: END,
+            diverged,
+            ..Status::default()
+        };
+        for from in OTHERS {
+            learner.receive(from, Message::Status(status));
+        }
+        assert_eq!(learner.leaves_within(10), !diverged);
+        assert!(learner.leaves_within(10));
+    }
 }
 
 /// A correct node may have sent it before this one entered the second epoch.
