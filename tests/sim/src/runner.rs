@@ -17,6 +17,8 @@
 //!    writers die, and the leader too. A fresh read and a new follower must get all that was acknowledged.
 //!    At last, f+1 learners alone must serve the order.
 
+mod progress_start;
+
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -28,6 +30,7 @@ use std::time::Duration;
 use serde::Serialize;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
+use self::progress_start::ProgressStart;
 use crate::byzantine::nodes::ByzantineNodes;
 use crate::checkers::{Property, Violation};
 use crate::factory::NodeFactory;
@@ -402,12 +405,12 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
     // If no request waits, no client retries, and only learners that are behind still have to move.
     let retries = world.scenario.clients.retry_max * 2;
     let patience = retries + settled.since(world.now) + catch_up;
-    // A lying leader may let one learner alone have the only call. Its retry then counts as ordered.
-    let retried_by = world.now + (patience - retries / 4);
-    let starts = |world: &World<'_>| {
-        let is_half_ordered = world.now >= retried_by && world.decrees() > before;
-        world.now >= settled && world.work_is_known() || is_half_ordered || all_moved(world)
+    let start = ProgressStart {
+        settled,
+        retried_by: world.now + (patience - retries / 4),
+        before,
     };
+    let starts = |world: &World<'_>| start.is_reached(world) || all_moved(world);
     let goal = Goal {
         decree: before.next(),
         ..goal

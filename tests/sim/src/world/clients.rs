@@ -100,7 +100,11 @@ impl World<'_> {
         Ok(())
     }
 
-    fn apply_action(&mut self, client: usize, action: ClientAction) -> Result<(), Finding> {
+    pub(super) fn apply_action(
+        &mut self,
+        client: usize,
+        action: ClientAction,
+    ) -> Result<(), Finding> {
         match action {
             ClientAction::Send(ClientMessage { to, bytes, bundle }) => {
                 if let Some(bundle) = &bundle {

@@ -17,6 +17,7 @@ use twostep_engine::types::{Decree, Digest, NodeId};
 use super::World;
 use super::watching::StateChange;
 use crate::checkers::Property;
+use crate::client::ClientAction;
 use crate::disk::DiskFate;
 use crate::factory::Honest;
 use crate::random::Random;
@@ -140,4 +141,20 @@ fn survivors_serve_their_last_decree_once_their_journals_have_written_it() {
     let (read, marks) = record_marks(read);
     assert!(read.is_ok(), "a new follower lacks a decree");
     assert_eq!(marks.times("judge waits for the journal of a survivor"), 1);
+}
+
+#[test]
+fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
+    let mut world = World::new(scenario(UNIT_NS), 1, &Honest, false);
+    order(&mut world, 3);
+    let proved = world.decrees().next();
+    let read = |world: &mut World<'_>, decree| {
+        let judged = world.apply_action(0, ClientAction::Read(decree));
+        judged.map_err(|(property, _)| property)
+    };
+    assert_eq!(read(&mut world, proved), Err(Property::Validity));
+    // A client has its answer, and no learner has the decree yet.
+    world.answered = proved;
+    assert_eq!(read(&mut world, proved), Ok(()));
+    assert_eq!(read(&mut world, proved.next()), Err(Property::Validity));
 }
