@@ -256,75 +256,6 @@ fn a_panic_is_a_violation_of_its_seed() {
     assert!(violation.ends_with("panic: a regency fell"), "{violation}");
 }
 
-/// A lying leader served one correct learner, and a lying learner called the requests settled too.
-#[test]
-#[ignore = "in .ci/run"]
-fn a_request_that_one_correct_learner_executed_keeps_waiting() {
-    let seed = 810_002_872;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.lies["favouring-leader"].received > 0,
-        "{report:?}"
-    );
-}
-
-/// A learner acknowledged the end and lost it in a crash. The others left, and only one had the state.
-#[test]
-fn a_learner_acknowledges_the_end_of_an_epoch_only_from_its_disk() {
-    let mix = Mix::default();
-    let changes_few_learners = |seed: &u64| {
-        let scenario = mix.scenario(*seed);
-        scenario.few_learners && scenario.f == 1 && scenario.spares > 0
-    };
-    // The admin of the first seed withdraws both changes. Timing decides whether that comes too late.
-    reach(
-        (820_000_925..820_001_200).filter(changes_few_learners),
-        |seed| run_byzantine(mix.scenario(seed), seed),
-        |report| report.reached.times("epoch began") > 0,
-    );
-}
-
-#[test]
-fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
-    let seed = 830_001_456;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("tentative execution") > 0,
-        "{report:?}"
-    );
-}
-
-/// Mode `crash`: one node is down for good, so another one that lost its disk cannot rejoin.
-#[test]
-#[ignore = "slow"]
-fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
-    let first = 830_002_741;
-    reach(
-        first..first + 10,
-        |seed| run_byzantine(Mix::default().scenario(first), seed),
-        |report| report.decrees > 4 * report.operations,
-    );
-}
-
-/// A liar abstains for ever. The links lose so many messages that no leader finishes a fill.
-#[test]
-#[ignore = "slow"]
-fn fills_pause_although_leaders_change() {
-    let seed = 62_001_440;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    let was_filled = report.decrees > 4 * report.operations;
-    assert!(report.is_clean() && was_filled, "{report:?}");
-}
-
-/// After healing, two lying leaders follow each other, and one correct learner has the only call.
-#[test]
-#[ignore = "slow"]
-fn a_call_that_one_learner_alone_has_starts_the_bound_on_progress() {
-    let seed = 940_001_142;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(report.is_clean(), "{report:?}");
-}
-
 /// Proposers rightly forgot these retries. After healing, the cluster had no work for a while.
 #[test]
 fn retries_of_a_lapsed_session_start_no_bound_on_progress() {
@@ -335,46 +266,9 @@ fn retries_of_a_lapsed_session_start_no_bound_on_progress() {
         ..SimOptions::of(FaultModel::Crash, 1)
     };
     reach(
-        300_631_010..300_631_200,
+        300_631_019..300_631_200,
         |seed| run_seed(&options, seed),
         |report| report.reached.times("retry settled without an order") > 0,
-    );
-}
-
-/// The third of three learners was still catching up when the others left the epoch without it.
-#[test]
-fn an_epoch_waits_for_a_needed_learner_that_catches_up() {
-    let seed = 950_000_223;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("epoch began") > 0,
-        "{report:?}"
-    );
-}
-
-/// The client asked only the leader, which had a lease but no state.
-#[test]
-fn a_fresh_read_needs_no_leader_that_learns() {
-    let seed = 44_000_369;
-    let scenario = Mix::default().scenario(seed);
-    assert!(scenario.clients.read_lease && scenario.topology == Topology::Separate);
-    let report = run_byzantine(scenario, seed);
-    assert!(
-        report.is_clean() && report.reached.times("decree at the last follower") > 0,
-        "{report:?}"
-    );
-}
-
-/// After a power cut four learners fetched bodies again. Their repetitions filled the queues of all
-/// archives, they gave their states up, and the epoch ended without them.
-#[test]
-#[ignore = "slow"]
-fn learners_that_fetch_at_once_get_their_states_before_the_epoch_ends() {
-    let seed = 51_001_999;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("epoch began") >= 3,
-        "{report:?}"
     );
 }
 

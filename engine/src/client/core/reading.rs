@@ -16,6 +16,8 @@
 
 use std::collections::BTreeMap;
 
+use twostep_protocol::__private::mark_if;
+
 use super::ClientCore;
 use crate::client::reads::{Freshness, Read, ReadOutcome};
 use crate::client::{CallRefused, ClientEffects, ClientTuning};
@@ -162,6 +164,13 @@ impl ClientCore {
         let leader = NodeSet::one(self.sender.configuration.leader(self.belief.get()));
         // A leader that does not learn has no state, whatever lease it holds.
         let answers = |leader: &NodeSet| leader.minus(linked).is_empty();
+        if self.tuning.read_lease && !answers(&leader) {
+            mark_if("fresh read avoids a leader that does not learn", || {
+                let mut unsent = under_way.values().filter(|read| read.asked.is_empty());
+                let is_linked = leader.minus(self.links).is_empty();
+                is_linked && !learners.is_empty() && unsent.any(|read| read.fresh)
+            });
+        }
         let leader = Some(leader).filter(|leader| self.tuning.read_lease && answers(leader));
         for (number, read) in under_way.iter_mut().filter(|_| !learners.is_empty()) {
             let wanted = leader.filter(|_| read.fresh).unwrap_or(learners);

@@ -1,4 +1,4 @@
-//! Seeds in which the simulator itself stalled, or blamed the product for a stall.
+//! Seeds in which the product or the simulator stalled, or a judge reported a false stall.
 
 use super::{is_clean_and_marks, is_clean_and_reaches};
 
@@ -40,4 +40,10 @@ fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
         270_313_016,
         "unprovable decree not owed to the last follower",
     );
+}
+
+/// The client asked only the leader, which had a lease but no state.
+#[test]
+fn a_fresh_read_needs_no_leader_that_learns() {
+    is_clean_and_marks(44_000_369, "fresh read avoids a leader that does not learn");
 }
