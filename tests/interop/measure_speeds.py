@@ -84,8 +84,11 @@ class Speeds(unittest.TestCase):
             self.assertTrue(any(is_fair(cluster, strategy) for _ in range(ROUNDS)), f"{strategy} is never fair")
 
     def test_an_open_loop_keeps_its_rate(self) -> None:
-        report = bench(self.running(), "--rate 500 --for 2s")
-        self.assertIn(report["operations"], range(900, 1002))
+        cluster = self.running()
+        self.assertIn(bench(cluster, "--rate 500 --for 2s")["operations"], range(900, 1002))
+        lines = cluster.run("twostep bench --cluster client-0 --rate 500 --for 2s")
+        (first_second,) = re.findall(r"^ *1 s +(\d+) ops/s", lines, re.MULTILINE)
+        self.assertIn(int(first_second), range(300, 701))
 
     def test_nodes_refuse_more_than_a_thousand_messages_of_a_flood(self) -> None:
         for strategy in "flooder", "regency-flooder":

@@ -9,7 +9,7 @@ import unittest
 from collections import Counter
 from pathlib import Path
 
-from support import HERE, Cluster, eventually
+from support import HERE, ROOT, Cluster, eventually
 
 LEADER, FOLLOWER = 0, 1
 OPERATION_BYTES = 4096
@@ -22,6 +22,8 @@ def field(path, name):
 
 class Counts(unittest.TestCase):
     def setUp(self):
+        if subprocess.run([ROOT / ".ci/machine-has", "io_uring"]).returncode:
+            self.skipTest("this machine refuses io_uring")
         self.cluster = cluster = self.enterContext(Cluster())
         cluster.run(f"cc -O2 -shared -fPIC -fno-builtin -o copies.so {HERE}/count_copies.c -ldl")
         for node in range(4):
@@ -29,9 +31,7 @@ class Counts(unittest.TestCase):
             preload = f"env LD_PRELOAD=../copies.so COPIES=../copies-{node}"
             cluster.start(f"node-{node}", f"{preload} twostep node --config config.toml")
         cluster.wait_ready()
-        # The reason for mio names io_uring, too.
-        if not cluster.status(LEADER)["status"]["driver"].startswith("io_uring"):
-            self.skipTest("this machine refuses io_uring")
+        self.assertRegex(cluster.status(LEADER)["status"]["driver"], "^io_uring")
 
     def counts(self, node):
         status = self.cluster.status(node)["status"]
