@@ -101,6 +101,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_learner_that_keeps_reporting_less_has_lost_what_it_acknowledged() {
+        let learners: NodeSet = [NodeId(0), NodeId(1)].into_iter().collect();
+        let mut acks = Acks::new(learners, Decree::NONE);
+        for learner in learners.iter() {
+            acks.take(learner, Decree(9));
+        }
+        acks.take_status(NodeId(1), Decree(7));
+        assert_eq!(acks.held_by(2), Decree(9), "one status may just be late");
+        for _ in 0..10 {
+            acks.take_status(NodeId(1), Decree(7));
+        }
+        assert_eq!(acks.held_by(2), Decree(7));
+        assert_eq!(acks.lacking(Decree(8)), NodeSet::one(NodeId(1)));
+        assert_eq!(acks.reached_by(2), Decree(9), "progress never falls");
+    }
+
+    #[test]
     fn liars_do_not_raise_what_a_quorum_reached() {
         let mut acks = Acks::new([0, 1, 2, 3].map(NodeId).into_iter().collect(), Decree::NONE);
         assert!(acks.take(NodeId(2), Decree(u64::MAX)));

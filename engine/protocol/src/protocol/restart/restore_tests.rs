@@ -4,12 +4,17 @@ use std::time::Duration;
 use twostep_crypto::Signed;
 
 use super::*;
-use crate::configuration::Admission;
-use crate::machine::{Input, Replies};
-use crate::message::{Message, ProofOfLeadership, RegencyVote, Report, SeenVotes};
-use crate::protocol::testing::{Effect, TestNode, setup, sign, six};
+use crate::configuration::{Admission, Configuration, Limits, Member, Roles};
+use crate::machine::{Input, JournalState, Replies};
+use crate::message::{
+    Certificate, CheckpointSignature, DroppedEnd, EpochDecision, Message, Promises,
+    ProofOfLeadership, RegencyVote, Report, SeenVotes, SignedCheckpoint,
+};
+use crate::protocol::ordering::checkpoint::Checkpoints;
+use crate::protocol::testing::{Effect, TestNode, identity, setup, sign, six};
 use crate::protocol::vote::Proposal;
-use crate::types::{Time, Value};
+use crate::quorum::FaultModel;
+use crate::types::{NodeId, Time, Value};
 
 /// What a replica sent, by kind. Numbers are regencies, then decrees.
 #[derive(Debug, Default)]
@@ -408,4 +413,180 @@ fn a_proposer_that_rejoined_votes_for_the_next_regency_though_it_stops_in_betwee
     let mut node = TestNode::new(replica.expect("its own record"), note);
     node.step(Input::Tick);
     assert_eq!(node.recorder.notes.votes, [1]);
+}
+
+fn learn_noop(node: &mut Node, decree: u64) {
+    node.on_propose(0, 0, decree);
+    for from in [0, 2, 3, 4, 5] {
+        node.on_accepted(from, decree);
+    }
+}
+
+/// Node 1 before its first turn. Its journal has the decrees of one checkpoint, and then `rest`.
+fn restored_at_first_checkpoint(rest: Option<Record>, results: Digest) -> Node {
+    let every = six(Admission::Mac).limits().checkpoint_every;
+    let learned = (1..=every).map(|decree| Record::Learned {
+        decree: Decree(decree),
+        batch: noop(),
+    });
+    let journal = learned.chain(rest);
+    let replica = Replica::restore(setup_of(1), None, journal, &mut |_, _| (results, false));
+    Node {
+        me: 1,
+        node: TestNode::new(replica.expect("its own records"), note),
+        executed: Vec::new(),
+    }
+}
+
+fn signed_checkpoints(node: &Node) -> Vec<SignedCheckpoint> {
+    let signed = node.journal().iter().filter_map(|record| match record {
+        Record::Checkpoint(signed) => Some(*signed),
+        _ => None,
+    });
+    signed.collect()
+}
+
+/// The other learners signed this checkpoint while the end was planned.
+#[test]
+fn a_restarted_learner_signs_an_old_checkpoint_with_the_end_that_it_had() {
+    let every = six(Admission::Mac).limits().checkpoint_every;
+    let ending = Ending {
+        end: Decree(8 * every),
+        ..Ending::OPEN
+    };
+    let withdrawn = DroppedEnd {
+        ending,
+        decrees: Decree(1)..Decree(every + 1),
+    };
+    let mut node = restored_at_first_checkpoint(None, Digest([1; 32]));
+    node.node.step(Input::Epoch(EpochDecision::Revised {
+        dropped: vec![withdrawn],
+        next: None,
+    }));
+    node.node.step(Input::Tick);
+    let signed = signed_checkpoints(&node);
+    assert_eq!(signed.len(), 1);
+    assert_eq!(signed[0].checkpoint.ending, ending);
+}
+
+/// A decree that it did not execute may have decided the end of the epoch.
+#[test]
+fn a_learner_without_its_state_is_not_the_first_to_sign_a_checkpoint() {
+    let every = six(Admission::Mac).limits().checkpoint_every;
+    let mut node = restored_at_first_checkpoint(None, Digest([1; 32]));
+    node.node.step(Input::Tick);
+    let signed = Record::Checkpoint(signed_checkpoints(&node)[0]);
+
+    let mut node = restored_at_first_checkpoint(Some(signed), Digest([2; 32]));
+    node.node.step(Input::Tick);
+    for decree in every + 1..=2 * every {
+        learn_noop(&mut node, decree);
+    }
+    let report = node.node.replica.report();
+    assert_eq!(report.diverged, Some(Decree(every)));
+    assert_eq!(report.learned, Decree(2 * every));
+    assert_eq!(signed_checkpoints(&node).len(), 0);
+}
+
+/// Node 6 only proposes.
+fn with_a_mere_proposer() -> Arc<Configuration> {
+    let mut members = six(Admission::Mac).members().to_vec();
+    members[3].roles.proposer = false;
+    members.push(Member {
+        roles: Roles {
+            proposer: true,
+            acceptor: false,
+            learner: false,
+        },
+        public: identity(6).public(),
+    });
+    let limits = Limits::default();
+    let cluster = Configuration::new(FaultModel::Fab, 1, members, limits, Admission::Mac, [0; 16]);
+    Arc::new(cluster.unwrap())
+}
+
+/// Otherwise it may lead a regency that its journal does not know, and then it cannot start again.
+#[test]
+fn a_mere_proposer_records_the_regency_that_it_entered_while_its_journal_was_full() {
+    let cluster = with_a_mere_proposer();
+    let mut node = TestNode::new(Replica::new(setup(&cluster, 6)).unwrap(), note);
+    let has_entered = |node: &TestNode<Sent>| {
+        let mut journal = node.recorder.journal.iter();
+        journal.any(|record| {
+            matches!(
+                record,
+                Record::Entered {
+                    regency: Regency(1),
+                    ..
+                }
+            )
+        })
+    };
+
+    node.step(Input::Journal(JournalState::Full));
+    let regency = Regency(1);
+    let vote = |from| sign(&cluster.scope(), from, RegencyVote { regency }).into_signed();
+    let votes = [0, 1, 2].map(vote).to_vec();
+    node.receive(0, Message::Proof(ProofOfLeadership { votes }));
+    assert_eq!(node.replica.report().regency, regency);
+    assert!(!has_entered(&node));
+    node.step(Input::Journal(JournalState::Ok));
+    assert!(has_entered(&node));
+}
+
+/// Whether node 6 takes part again without its disk, if the others' newest checkpoint has this ending.
+fn rejoins_after_checkpoint(ending: Ending) -> bool {
+    let cluster = with_a_mere_proposer();
+    let (decree, chain) = (Decree(cluster.limits().checkpoint_every), Digest([7; 32]));
+    let results = Digest([8; 32]);
+    let checkpoint = Checkpoint {
+        decree,
+        chain,
+        ending,
+        results,
+    };
+    let signature = |node: u8| {
+        let learner = NodeId(node.into());
+        let signed = Checkpoints::new(&cluster).sign(checkpoint, learner, identity(node).signing());
+        CheckpointSignature {
+            learner,
+            results,
+            signature: signed.signature,
+        }
+    };
+    let low = Certificate {
+        decree,
+        chain,
+        ending,
+        signatures: (0..3).map(signature).collect(),
+    };
+    let mut setup = setup(&cluster, 6);
+    setup.disk_history = DiskHistory::LostDisk;
+    let mut node = TestNode::new(Replica::new(setup).unwrap(), note);
+    node.step(Input::Tick);
+    for from in 0..6 {
+        let promises = Promises {
+            regency: Regency(0),
+            proof: ProofOfLeadership::default(),
+            voted: Regency(0),
+            support: Vec::new(),
+            low: Some(low.clone()),
+        };
+        node.receive(from, Message::Promises(Box::new(promises)));
+    }
+    node.step(Input::Tick);
+    let mut journal = node.recorder.journal.iter();
+    journal.any(|record| matches!(record, Record::Rejoined { .. }))
+}
+
+/// It may have voted or proposed in the next epoch, and would enter that one as a new node.
+#[test]
+fn a_node_without_its_disk_does_not_rejoin_an_epoch_that_may_be_over() {
+    let limits = Limits::default();
+    let end = Decree(2 * limits.window + limits.checkpoint_every);
+    assert!(rejoins_after_checkpoint(Ending::OPEN));
+    assert!(!rejoins_after_checkpoint(Ending {
+        end,
+        ..Ending::OPEN
+    }));
 }

@@ -323,6 +323,16 @@ fn an_epoch_ends_once_its_new_node_is_ready() {
     assert!(next.ending.end.0.is_multiple_of(limits.checkpoint_every));
     let withdraw = cluster.change(2, &Change::Withdraw, &[50, 51]);
     assert_eq!(withdraw, AdminReply::Done { changes: 2 });
+    // A restarted learner signs its older checkpoints with the end that they had.
+    let withdrawn = crate::message::DroppedEnd {
+        ending: next.ending,
+        decrees: next.since..cluster.executor.executed(),
+    };
+    let revised = EpochDecision::Revised {
+        dropped: vec![withdrawn],
+        next: None,
+    };
+    assert_eq!(cluster.executor.epoch_decision(), revised);
     let nothing = cluster.change(3, &Change::Withdraw, &[50, 51]);
     assert_eq!(nothing, refused(ChangeRefused::NothingToWithdraw));
 }

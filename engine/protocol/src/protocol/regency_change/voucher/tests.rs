@@ -365,3 +365,26 @@ fn votes_above_the_window_of_the_plan_are_ignored() {
     assert_eq!(whole.top, Decree(W));
     assert_eq!(whole.choice(Decree(W)), Choice::Must(B));
 }
+
+/// The report of a leader that proposed two values could hide which one was chosen.
+#[test]
+fn in_a_later_epoch_the_disputed_leader_is_the_one_that_really_led() {
+    use crate::configuration::{Origin, Successor};
+
+    let first = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+    let addresses = Vec::from_iter((1..=4).map(|port| format!("127.0.0.1:{port}")));
+    let successor = Successor::of(&first, addresses, NodeId(2)).to_bytes();
+    let origin = Origin {
+        decree: Decree(first.limits().checkpoint_every),
+        chain: Digest::ZERO,
+    };
+    let later = first.succeed(&successor, origin, first.clients().clone());
+    let later = later.unwrap();
+    let decree = later.base().next().0;
+    let reports = [(0, A), (1, B), (2, A)].map(|(node, value)| {
+        let report = report(&[(decree, 0, value)]);
+        CheckedReport(sign(&later.scope(), node, report))
+    });
+    let disputed = ProofVerifier::new(&later).disputed_leader(&Standard, &reports);
+    assert_eq!(disputed, Some(NodeId(2)));
+}
