@@ -83,12 +83,6 @@ fn mixed_liars_are_borne_by_fewer_learners() {
 fn seeds_in_which_liars_found_a_fault_are_clean() {
     // A proposal for a regency far away kept the place of all others.
     run_clean(&with_liars(FaultModel::Lean, 1), 15..16);
-    // A new leader did not propose again what one correct learner and a liar had acknowledged.
-    let options = SimOptions {
-        few_learners: true,
-        ..with_liars(FaultModel::Fab, 1)
-    };
-    run_clean(&options, 7_340_077..7_340_078);
 }
 
 #[test]

@@ -91,6 +91,7 @@ use crate::configuration::{Configuration, Tuning};
 use crate::machine::{
     Effects, Event, Input, JournalState, Machine, Record, Replies, Retransmission, To,
 };
+use crate::marks::mark_if;
 use crate::message::batch::Bundle;
 use crate::message::{EpochDecision, Message};
 use crate::types::{Decree, Digest, NodeId, NodeSet, Party, RecordSeq, Time, earlier};
@@ -449,6 +450,16 @@ impl SubProtocols {
                 let done = if quorums.pulls_suffice() || turn.member.is_lean() {
                     done
                 } else {
+                    mark_if(
+                        "acknowledged decree proposed again for few learners",
+                        || {
+                            let proposer = ordering.proposer.as_ref();
+                            proposer.is_some_and(|one| {
+                                !one.is_needed(proposal.decree, done)
+                                    && one.is_needed(proposal.decree, Decree::NONE)
+                            })
+                        },
+                    );
                     Decree::NONE
                 };
                 let proposer = ordering.proposer.as_ref();

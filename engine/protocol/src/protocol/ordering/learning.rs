@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::machine::{Event, Lie, Record, Refusal, Replies, To};
+use crate::marks::mark_if;
 use crate::message::batch::Batch;
 use crate::message::{
     Certificate, Checkpoint, DroppedEnd, Ending, EpochDecision, Message, NextEpoch,
@@ -244,6 +245,9 @@ impl Ordering {
         for decree in (recorded.0 + 1..=learner.learned().0).map(Decree) {
             let batch = learner.log.get(decree);
             let batch = batch.expect("kept until it is recorded").clone();
+            mark_if("decree recorded while promises wait", || {
+                !turn.outbox.is_writable()
+            });
             turn.store(&Record::Learned { decree, batch });
         }
         self.execution.recorded = learner.learned();
@@ -452,6 +456,9 @@ impl Ordering {
             self.acks.take(turn.member.me, decree);
             self.execution.recorded = self.execution.recorded.max(decree);
         }
+        mark_if("checkpoint of an installed snapshot signed", || {
+            decree > learned && decree > self.checkpoints.low
+        });
         // The certificate of this decree may lack just this node's signature.
         let checkpoint = self
             .execution

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use twostep_crypto::Signed;
 
 use crate::machine::Refusal;
+use crate::marks::mark;
 use crate::message::{BoundPlan, EndorsedPlan, Endorsement, Message};
 use crate::protocol::ordering::Ordering;
 use crate::protocol::regency_change::RegencyChange;
@@ -114,6 +115,7 @@ impl Endorsements {
         let lacking = open.filter(|(decree, _)| !self.verified.contains_key(decree));
         for &(decree, value) in lacking {
             let holds_body = ordering.body(decree, value).is_some();
+            mark("acceptor asks for a bound proposal");
             turn.send_to(leader, &Message::AskProposal { decree, holds_body });
         }
     }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use crate::configuration::Configuration;
 use crate::machine::signature_counts::SignatureCounts;
 use crate::machine::{Event, Question, Refusal, Retransmission, SnapshotTask};
+use crate::marks::mark_if;
 use crate::message::{Checkpoint, Message, SignedSnapshot, Snapshot, SnapshotCertificate};
 use crate::protocol::ordering::Ordering;
 use crate::protocol::outbox::PendingSend;
@@ -418,6 +419,9 @@ impl Snapshots {
         if to != turn.member.me && turn.peers.may_offer(to, now) {
             turn.send_to(to, &Message::SnapshotCertificate(certificate.clone()));
             let decree = certificate.snapshot.decree;
+            mark_if("older snapshot offered again", || {
+                newest.is_some_and(|newest| newest.snapshot.decree > decree)
+            });
             if taken != Some(decree) {
                 self.taking.insert(to, (decree, now));
             }
