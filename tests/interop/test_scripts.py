@@ -89,8 +89,9 @@ SINCE_THIRD_RELEASE = r"""
 0 # twostep backup later --previous saved --dir node-0 --decree $(twostep cluster snapshot --cluster admin-0)
 0 = twostep restore later --upgrade --dir upgraded > /dev/null && grep -o '^restored_[a-z]*' upgraded/client-0/cluster.toml
 """
+# A producer may spread its lines over decrees, and prints one range for each. So the first command adds them up.
 SINCE_FOURTH_RELEASE = r"""
-0 # seq 2 | twostep client append --producer import | cut -d ' ' -f 1
+0 = seq 2 | twostep client append --producer import | awk 'NF == 3 { sum += $1 } END { print sum; exit sum != 2 }'
 0 { seq 3 | twostep client append --producer import --resume --json
 0 = seq 3 | twostep client append --producer import --resume
 65 = seq 1 | twostep client append --producer import --resume
