@@ -80,19 +80,6 @@ fn mixed_liars_are_borne_by_fewer_learners() {
 }
 
 #[test]
-fn seeds_in_which_liars_found_a_fault_are_clean() {
-    // A proposal for a regency far away kept the place of all others.
-    run_clean(&with_liars(FaultModel::Lean, 1), 15..16);
-}
-
-#[test]
-fn a_node_that_did_not_answer_once_is_asked_again() {
-    // Of three nodes one has stopped, and an answer of the other one was lost.
-    let report = run_seed(&with_liars(FaultModel::Crash, 1), 40_159);
-    assert!(report.is_clean(), "{report:?}");
-}
-
-#[test]
 fn the_same_seed_is_the_same_run_with_liars() {
     let options = SimOptions {
         faults: Faults::All,

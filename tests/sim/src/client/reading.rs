@@ -101,3 +101,32 @@ impl SimClient {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use twostep_engine::protocol::reads::QUERIES_MAX;
+    use twostep_engine::quorum::FaultModel;
+    use twostep_net::pool::Pool;
+
+    use super::*;
+    use crate::scenario::Scenario;
+    use crate::testing::{UNIT_NS, session, six_nodes};
+    use crate::topology::Topology;
+
+    #[test]
+    fn a_read_that_finds_no_room_is_skipped() {
+        let scenario = Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS);
+        let cluster = Arc::new(six_nodes(scenario.limits));
+        let mut client = SimClient::new(&cluster, scenario.clients, 0, None, &Pool::default(), 1);
+        client.turn(Time(1), cluster.nodes());
+        let (handle, open) = client.sessions.iter_mut().next().unwrap();
+        open.id = Some(session(1, 0));
+        let handle = *handle;
+        for _ in 0..=QUERIES_MAX {
+            client.read(handle, Time(1));
+        }
+        assert_eq!(client.reads.len(), QUERIES_MAX);
+    }
+}

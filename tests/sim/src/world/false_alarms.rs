@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use twostep_crypto::Signature;
 use twostep_engine::__private::host::NodeExecutor;
 use twostep_engine::__private::record_marks;
 use twostep_engine::execution::executor::Executor;
@@ -11,8 +12,10 @@ use twostep_engine::execution::null::Null;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
 };
+use twostep_engine::machine::Record;
+use twostep_engine::message::{Message, SignedCheckpoint};
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{Decree, Digest, NodeId};
+use twostep_engine::types::{Decree, Digest, NodeId, RecordSeq, Timestamp};
 
 use super::World;
 use super::watching::StateChange;
@@ -20,9 +23,10 @@ use crate::checkers::Property;
 use crate::client::ClientAction;
 use crate::disk::DiskFate;
 use crate::factory::Honest;
+use crate::membership::Membership;
 use crate::random::Random;
-use crate::scenario::Scenario;
-use crate::testing::{UNIT, UNIT_NS, limits, nodes};
+use crate::scenario::{Fault, FaultKind, Scenario};
+use crate::testing::{UNIT, UNIT_NS, checkpoint, limits, nodes};
 use crate::topology::Topology;
 
 const NODE: NodeId = NodeId(1);
@@ -157,4 +161,53 @@ fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
     world.answered = proved;
     assert_eq!(read(&mut world, proved), Ok(()));
     assert_eq!(read(&mut world, proved.next()), Err(Property::Validity));
+}
+
+#[test]
+fn a_decree_may_bear_a_time_that_a_clock_showed_before_it_was_set_back() {
+    const DAY_NS: i64 = 86_400_000_000_000;
+    let mut world = World::new(scenario(UNIT_NS), 1, &Honest, false);
+    world.set_clock(NODE, DAY_NS);
+    let shown = world.wall_clock(NODE);
+    world.set_clock(NODE, -DAY_NS);
+    assert_eq!(world.check_agreed_time(NODE, Decree(1), shown), Ok(()));
+    let never_shown = Timestamp(shown.0.saturating_add_signed(DAY_NS));
+    let judged = world.check_agreed_time(NODE, Decree(2), never_shown);
+    assert_eq!(judged.unwrap_err().0, Property::AgreedTime);
+}
+
+#[test]
+fn a_repaired_node_may_repeat_the_results_that_it_recorded_while_it_was_corrupt() {
+    let signed = |learner, results| SignedCheckpoint {
+        checkpoint: checkpoint(4, Digest::ZERO, Digest([results; 32])),
+        learner,
+        signature: Signature([0; 64]),
+    };
+    let mut judge = World::new(scenario(UNIT_NS), 1, &Honest, false).statements;
+    judge.corrupted(NODE);
+    judge.stored(NODE, RecordSeq(1), &Record::Checkpoint(signed(NODE, 2)));
+    let mut send = |node, results| {
+        judge.installed(node, Decree(4));
+        let judged = judge.sent(node, &Message::Checkpoint(signed(node, results)));
+        judged.map_err(|(property, _)| property)
+    };
+    assert_eq!(send(NodeId(0), 1), Ok(()));
+    assert_eq!(send(NODE, 2), Ok(()));
+    assert_eq!(send(NODE, 3), Err(Property::Divergence));
+}
+
+/// That mode does not bear a corrupt state.
+#[test]
+fn no_epoch_in_mode_crash_keeps_a_node_whose_state_will_be_corrupt() {
+    let mut scenario = Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS);
+    scenario.faults.push(Fault {
+        at: u64::MAX,
+        what: FaultKind::Corrupt { node: NODE },
+    });
+    let world = World::new(scenario, 1, &Honest, false);
+    let (members, mut random) = (Membership::of(&world.configuration), Random::new(1));
+    let drawn = (0..200).map(|_| members.draw_next(&world.candidates(), &mut random));
+    let crash = Vec::from_iter(drawn.filter(|next| next.model == FaultModel::Crash));
+    assert!(!crash.is_empty());
+    assert!(crash.iter().all(|next| !next.nodes().contains(NODE)));
 }

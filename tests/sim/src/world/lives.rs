@@ -446,6 +446,20 @@ mod tests {
     use crate::factory::Honest;
     use crate::scenario::Scenario;
     use crate::topology::Topology;
+    use crate::workload::SHARED_COUNTER;
+
+    /// All nodes stopped after one had stored the decree, and before any had delivered it.
+    #[test]
+    fn replies_are_judged_by_a_decree_that_a_start_delivers_first() {
+        let scenario = Scenario::unit(FaultModel::Crash, 1, Topology::Shared, 1_000_000);
+        let mut world = World::new(scenario, 1, &Honest, false);
+        let noop = Batch::noop(&world.configuration.scope());
+        let replayed = world.on_replayed(NodeId(1), (Decree(1), &noop), Digest::ZERO);
+        assert_eq!(replayed, Ok(()));
+        let client = world.clients[0].id();
+        let judged = world.history.replied(client, Decree(1), SHARED_COUNTER, 1);
+        assert!(judged.is_err(), "a NOOP increments nothing");
+    }
 
     #[test]
     fn notes_that_a_start_has_found_outlast_a_power_cut() {

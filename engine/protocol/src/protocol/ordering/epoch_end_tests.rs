@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::certificates::{CertificateVerifier, prove_birth};
 use crate::configuration::{Admission, Configuration, Limits, Successor};
-use crate::machine::{Input, Machine, Replies};
+use crate::machine::{Input, JournalState, Machine, Replies};
 use crate::message::batch::Batch;
 use crate::message::{
     Birth, Certificate, Checkpoint, CheckpointSignature, EpochDecision, Message, NextEpoch,
@@ -194,6 +194,29 @@ fn a_learner_leaves_the_epoch_only_after_its_journal_has_synced_the_end() {
     assert!(!learner.told().has_left);
     learner.sync();
     assert!(learner.told().has_left);
+}
+
+/// Nothing waits for a sync, because the journal has taken no record of the end.
+#[test]
+fn a_learner_with_a_full_journal_takes_no_state_along_that_a_restart_would_lose() {
+    let mut learner = Learner::new(first_epoch());
+    learner.step(Input::Epoch(EpochDecision::Ends(next_epoch())));
+    learner.execute(Decree(1));
+    learner.sync();
+    learner.step(Input::Journal(JournalState::Full));
+    for from in OTHERS {
+        let ack = Message::Ack {
+            learned: END,
+            time: Timestamp::NONE,
+        };
+        learner.receive(from, ack);
+    }
+    learner.execute(END);
+    learner.receive(OTHERS[0], Message::Birth(Box::new(birth())));
+    assert_eq!(learner.0.replica.report().learned, END);
+    assert!(!learner.leaves_within(40));
+    learner.step(Input::Journal(JournalState::Ok));
+    assert!(learner.leaves_within(40));
 }
 
 /// The next epoch needs two states, and this node has the only one.

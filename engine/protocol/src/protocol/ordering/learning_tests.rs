@@ -190,6 +190,33 @@ fn a_learner_that_installed_an_older_snapshot_executes_the_log_again() {
     assert_eq!(execution.executed, Decree(14));
 }
 
+/// While the chunks came, a newer snapshot was certified, and the log forgot what that one covers.
+#[test]
+fn a_snapshot_below_the_log_does_not_repair_a_learner() {
+    let configuration = Arc::new(six(Admission::Mac));
+    let every = configuration.limits().checkpoint_every;
+    let mut setup = setup(&configuration, 0);
+    setup.tuning.log_bytes_max = 1;
+    let replica = Replica::new(setup).expect("no key is weak");
+    let mut node = TestNode::new(replica, |(): &mut (), _| {});
+    let newest = Decree(2 * every);
+    let ordering = &mut node.replica.protocols.ordering;
+    let learner = ordering.learner.as_mut().expect("node 0 learns");
+    for decree in (1..=newest.0).map(Decree) {
+        learner.relearn(decree, Batch::noop(&configuration.scope()));
+    }
+    learner.log.cover(newest);
+    learner.log.release(newest);
+    ordering.execution.restart_at(newest);
+    ordering.execution.recorded = newest;
+    ordering.execution.diverged = Some(Decree(every));
+
+    node.step(installed(every));
+    assert_eq!(node.replica.report().diverged, Some(Decree(every)));
+    node.step(installed(newest.0));
+    assert_eq!(node.replica.report().diverged, None);
+}
+
 /// Node 0, which learned eight decrees. It notes the checkpoints that it sends.
 fn learner_of_eight() -> TestNode<Vec<u64>> {
     let limits = Limits {

@@ -22,6 +22,8 @@ mod idle_laggards;
 pub mod learner;
 mod learning;
 pub mod log;
+#[cfg(test)]
+mod plan_tests;
 pub mod proposer;
 mod proposing;
 pub(crate) mod reply_routes;

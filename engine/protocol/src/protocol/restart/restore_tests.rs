@@ -5,7 +5,7 @@ use twostep_crypto::Signed;
 
 use super::*;
 use crate::configuration::{Admission, Configuration, Limits, Member, Roles};
-use crate::machine::{Input, JournalState, Replies};
+use crate::machine::{Input, JournalState, Machine, Replies};
 use crate::message::{
     Certificate, CheckpointSignature, DroppedEnd, EpochDecision, Message, Promises,
     ProofOfLeadership, RegencyVote, Report, SeenVotes, SignedCheckpoint,
@@ -532,6 +532,19 @@ fn a_mere_proposer_records_the_regency_that_it_entered_while_its_journal_was_ful
     assert!(!has_entered(&node));
     node.step(Input::Journal(JournalState::Ok));
     assert!(has_entered(&node));
+}
+
+/// It asks nobody meanwhile. A deadline that has passed would keep its loop busy.
+#[test]
+fn a_node_without_its_disk_rests_while_its_journal_is_full() {
+    let mut setup = setup_of(1);
+    setup.disk_history = DiskHistory::LostDisk;
+    let mut node = TestNode::new(Replica::new(setup).unwrap(), note);
+    node.step(Input::Tick);
+    node.step(Input::Journal(JournalState::Full));
+    node.now = node.now + Duration::from_secs(10);
+    node.step(Input::Tick);
+    assert!(node.replica.deadline().unwrap() > node.now);
 }
 
 /// Whether node 6 takes part again without its disk, if the others' newest checkpoint has this ending.

@@ -574,6 +574,19 @@ fn a_call_of_a_dropped_session_ends_after_one_look_up() {
     }
 }
 
+/// The other replies were lost, and the learners have dropped that session since.
+#[test]
+fn a_stale_open_is_replaced_although_one_learner_had_opened_a_session() {
+    let mut client = TestClient::new();
+    client.core.open_session(1, client.now).unwrap();
+    let nonce = client.flush()[0].seq;
+    client.answers_open(&[0], nonce, 3, Outcome::Opened(SESSION));
+    client.answers_open(&[0, 1], nonce, 70_000, Outcome::Stale);
+    let again = client.flush().remove(0);
+    assert_eq!(again.kind, RequestKind::Open);
+    assert_ne!(again.seq, nonce);
+}
+
 #[test]
 fn a_refusal_does_not_count_if_the_learner_found_the_request_executed() {
     let (mut client, seq) = TestClient::with_sent_call();

@@ -45,7 +45,8 @@ fn after_the_end_it_pulls_once_per_t0_however_slowly_earlier_gaps_closed() {
 fn a_needed_learner_keeps_its_state_while_it_executes() {
     for (executes, has_state) in [(true, true), (false, false)] {
         let mut learner = LateLearner::new();
-        learner.learn_the_end();
+        learner.learn_all();
+        learner.hear_of_the_end(&[0]);
         for decree in (1..=END.0).map(Decree) {
             learner.pass(learner.t0() * 10);
             if executes {
@@ -55,6 +56,43 @@ fn a_needed_learner_keeps_its_state_while_it_executes() {
         learner.pass(learner.t0() * 2);
         assert_eq!(learner.goes_on_with_state(), Some(has_state));
     }
+}
+
+/// It has given its state up, so it has not waited for its journal. The host may read that only later.
+#[test]
+fn a_learner_that_executes_the_end_too_late_still_goes_on_without_its_state() {
+    let mut learner = LateLearner::new();
+    learner.hear_of_the_end(&[0, 1]);
+    learner.learn_all();
+    learner.pass(learner.t0() * 3);
+    assert_eq!(learner.goes_on_with_state(), Some(false));
+    learner.execute_all();
+    assert_eq!(learner.goes_on_with_state(), Some(false));
+}
+
+/// Both others have the state, so it waits only 2 T0 for itself.
+#[test]
+fn the_time_to_execute_the_end_begins_when_it_is_learned() {
+    let mut learner = LateLearner::new();
+    let most_of_the_time = learner.t0() * 3 / 2;
+    learner.hear_of_the_end(&[0, 1]);
+    learner.pass(most_of_the_time);
+    learner.learn_all();
+    learner.pass(most_of_the_time);
+    learner.execute_all();
+    assert_eq!(learner.goes_on_with_state(), Some(true));
+}
+
+/// Nobody serves the decrees that it lacks, and it may have more epochs to pass.
+#[test]
+fn a_learner_does_not_wait_for_nodes_that_have_left_the_epoch() {
+    let mut learner = LateLearner::new();
+    learner.hear_of_the_end(&[0]);
+    learner.pass(learner.t0());
+    assert_eq!(learner.goes_on_with_state(), None);
+    learner.node.step(Input::Ahead(NodeId(0)));
+    learner.node.step(Input::Tick);
+    assert_eq!(learner.goes_on_with_state(), Some(false));
 }
 
 /// Node 2 of three in mode `crash`. It counts its pulls, and nobody answers them.
@@ -90,10 +128,9 @@ impl LateLearner {
         }
     }
 
-    /// Node 0 sends all decrees, and the birth of an epoch with the same members.
-    fn learn_the_end(&mut self) {
-        let configuration = Arc::clone(&self.node.replica.member.configuration);
-        let batch = Batch::noop(&configuration.scope());
+    /// Node 0 sends all decrees.
+    fn learn_all(&mut self) {
+        let batch = Batch::noop(&self.node.replica.member.scope);
         let value = batch.value();
         for decree in (1..=END.0).map(Decree) {
             let pulled = Message::Pulled {
@@ -109,9 +146,15 @@ impl LateLearner {
             self.node.receive(0, fetched);
             self.node.step(Input::Tick);
         }
-        let ordering = &self.node.replica.protocols.ordering;
-        assert_eq!(ordering.learned(), END);
-        let chain = ordering.learner.as_ref().unwrap().chain();
+        assert_eq!(self.node.replica.report().learned, END);
+    }
+
+    /// These nodes acknowledge the end. Node 0 shows the birth of an epoch with the same members.
+    fn hear_of_the_end(&mut self, holders: &[u16]) {
+        let configuration = Arc::clone(&self.node.replica.member.configuration);
+        let mut holder = LateLearner::new();
+        holder.learn_all();
+        let chain = holder.node.replica.report().chain;
         let successor = Successor::of(&configuration, vec![String::new(); 3], NodeId(0));
         let next = NextEpoch::new(END, successor.to_bytes().into(), END);
         let birth = Birth {
@@ -123,9 +166,17 @@ impl LateLearner {
             learned: END,
             time: Timestamp::NONE,
         };
-        self.node.receive(0, ack);
+        for holder in holders {
+            self.node.receive(*holder, ack.clone());
+        }
         self.node.receive(0, Message::Birth(Box::new(birth)));
+        self.node.step(Input::Tick);
         assert_eq!(self.node.take_notes().1, []);
+    }
+
+    fn execute_all(&mut self) {
+        (1..=END.0).for_each(|decree| self.execute(Decree(decree)));
+        self.node.step(Input::Tick);
     }
 
     fn execute(&mut self, decree: Decree) {
@@ -139,9 +190,9 @@ impl LateLearner {
         });
     }
 
-    /// None while it stays in the old epoch.
+    /// What it told its host last. None while it stays in the old epoch.
     fn goes_on_with_state(&self) -> Option<bool> {
-        let mut asked = self.node.recorder.asked.iter();
+        let mut asked = self.node.recorder.asked.iter().rev();
         asked.find_map(|question| match question {
             Question::Succeed(end) => Some(end.has_state),
             _ => None,

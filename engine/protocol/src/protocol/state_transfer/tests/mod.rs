@@ -2,7 +2,9 @@
 //! `--nocapture` shows the figures.
 
 mod late_learner;
+mod missing_body;
 mod scene;
+mod stateless_learner;
 
 use std::time::Duration;
 
