@@ -56,4 +56,5 @@ fn a_new_leader_keeps_the_pauses_between_fills() {
     let ordered = ordered_in(&mut world, T0 * 40);
     assert_eq!(world.leader(), NodeId(1));
     assert!(ordered < 3 * FILL, "{ordered}");
+    assert!(ordered_in(&mut world, T0 * 600) >= FILL, "it never fills");
 }

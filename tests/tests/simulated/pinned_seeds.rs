@@ -1,5 +1,7 @@
-//! Seeds of the mixed draw that have found a fault. Each must still reach the branch that mends it.
+//! Seeds that have found a fault. Each must still reach the branch that mends it. All but those of
+//! `plain` are of the mixed draw.
 
+mod plain;
 mod progress;
 mod storage;
 

@@ -1,5 +1,5 @@
 //! Small ranges of seeds, fixed and fresh. The long swarm is `twostep sim`, and single seeds are in
-//! `marked_seeds`.
+//! `pinned_seeds`.
 
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,13 +15,13 @@ fn swarm(model: FaultModel, f: usize, first: u64, count: u64) {
 }
 
 /// The first leader may be among the nodes that stop.
-fn swarm_without_its_leader(model: FaultModel, first: u64, count: u64) {
+fn swarm_without_its_leader(model: FaultModel, first: u64, count: u64) -> SimReport {
     let options = SimOptions {
         topology: Some(Topology::Shared),
         leader_stops: true,
         ..SimOptions::of(model, 1)
     };
-    run_clean(&options, first..first + count);
+    run_clean(&options, first..first + count)
 }
 
 #[test]
@@ -65,6 +65,26 @@ fn run_changes(model: FaultModel, seeds: Range<u64>) -> SimReport {
         ..SimOptions::default()
     };
     run_clean(&options, seeds)
+}
+
+/// A few seeds of draws that no other gating test runs.
+#[test]
+#[ignore = "in .ci/run"]
+fn the_order_goes_on_under_another_leader_and_in_the_next_epoch() {
+    let without_leader = swarm_without_its_leader(FaultModel::Fab, 0, 2);
+    assert!(without_leader.seeds_with_regency_change > 0);
+    for (model, f, few_learners) in [(FaultModel::Lean, 1, true), (FaultModel::Crash, 2, false)] {
+        let options = SimOptions {
+            few_learners,
+            faults: Faults::All,
+            epochs: EpochChanges::Renewals,
+            ..SimOptions::of(model, f)
+        };
+        assert!(run_clean(&options, 0..1).changes.contains_key("births"));
+    }
+    for model in [FaultModel::Fab, FaultModel::Lean] {
+        assert!(run_changes(model, 0..1).changes.contains_key("births"));
+    }
 }
 
 /// Members, roles, f and the mode change, and admins withdraw and replace their changes.

@@ -198,7 +198,7 @@ fn a_learner_leaves_the_epoch_only_after_its_journal_has_synced_the_end() {
 
 /// Nothing waits for a sync, because the journal has taken no record of the end.
 #[test]
-fn a_learner_with_a_full_journal_takes_no_state_along_that_a_restart_would_lose() {
+fn a_learner_with_a_full_journal_stays_until_it_has_recorded_the_end() {
     let mut learner = Learner::new(first_epoch());
     learner.step(Input::Epoch(EpochDecision::Ends(next_epoch())));
     learner.execute(Decree(1));

@@ -58,7 +58,7 @@ fn a_needed_learner_keeps_its_state_while_it_executes() {
     }
 }
 
-/// It has given its state up, so it has not waited for its journal. The host may read that only later.
+/// It gave its state up without waiting for its journal, so a restart could lose that state.
 #[test]
 fn a_learner_that_executes_the_end_too_late_still_goes_on_without_its_state() {
     let mut learner = LateLearner::new();

@@ -1,4 +1,4 @@
-//! A learner without a state signs the snapshot of others, if too few of them are left to certify it.
+//! A learner without a state signs the snapshot of others, if too few are left to certify it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Seeds of the plain draw. Each must still reach the branch that mends a fault.
+//! Seeds of the plain draw, each with its own options.
 
 use twostep_engine::__private::record_marks;
 use twostep_engine::quorum::FaultModel;
