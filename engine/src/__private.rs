@@ -267,7 +267,9 @@ pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::ty
 
 /// The order, for the gateway and the simulator.
 pub mod order {
-    use crate::client::{Client, Cursor, FollowError, Follower};
+    use crate::client::{
+        CallRefused, Client, ClientCore, Cursor, FollowError, Follower, Freshness,
+    };
     pub use crate::execution::append_batch::{BatchHead, encode_call};
     pub use crate::execution::append_keys::KeyLimits;
     use crate::execution::changes::Keys;
@@ -280,7 +282,7 @@ pub mod order {
     pub use crate::order::tail::{Tail, TailStep};
     #[cfg(feature = "store")]
     pub use crate::store::key_value::changes::keys_of;
-    use crate::types::Decree;
+    use crate::types::{Decree, Time};
 
     /// Gives a new executor a table of keys that a simulated run can fill.
     pub fn limit_keys<S: crate::StateMachine>(executor: &mut Executor<S>, limits: KeyLimits) {
@@ -293,6 +295,19 @@ pub mod order {
     /// [`FollowError`].
     pub async fn newest_decree(client: &Client) -> Result<Decree, FollowError> {
         client.newest_decree().await
+    }
+
+    /// Reads as a follower does after a read without an answer.
+    ///
+    /// # Errors
+    /// Those of [`ClientCore::read`].
+    pub fn read_persistently(
+        core: &mut ClientCore,
+        question: &[u8],
+        freshness: Freshness,
+        now: Time,
+    ) -> Result<(), CallRefused> {
+        core.read_persistently(question, freshness, 0, now)
     }
 
     /// Waits until a decree after this one may have changed the state. False if the caller must poll.

@@ -247,7 +247,7 @@ impl Client {
         question: Vec<u8>,
         freshness: Freshness,
     ) -> Result<Option<Answer>, ReadError> {
-        let answered = self.send_read(question, freshness).await?;
+        let answered = self.send_read(question, freshness, false).await?;
         answered.await.map_err(|_| ReadError::Stopped)?
     }
 
@@ -256,12 +256,14 @@ impl Client {
         &self,
         question: Vec<u8>,
         freshness: Freshness,
+        is_persistent: bool,
     ) -> Result<SentRead, ReadError> {
         let (answer, answered) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(ReadError::Stopped)?;
         let read = Read {
             question,
             freshness,
+            is_persistent,
             answer,
             permit,
         };

@@ -1,5 +1,7 @@
 //! Follows a cluster of protocol version 1, whose nodes may know only the pages of `execution/stream.rs`.
 
+use std::time::Duration;
+
 use futures_timer::Delay;
 
 use super::facade::Client;
@@ -7,9 +9,13 @@ use super::follow_error::FollowError;
 use super::long_wait::LongWait;
 use super::reads::Freshness;
 use super::service::{ReadError, SentRead};
+use super::timer;
 use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
 use crate::order::tail::PAUSE;
 use crate::types::Decree;
+
+/// How often a persistent read looks whether its wait must be reported.
+const REPORT_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Its fields alone determine its next question. So after a dropped call, the next one awaits the
 /// answer to the same question.
@@ -33,6 +39,9 @@ struct PageReads<'a> {
     client: &'a Client,
     pause: Option<Delay>,
     sent: Option<SentRead>,
+    /// The last read got no answer. Only then is the next one persistent, so that callers who soon
+    /// give up leave nothing behind.
+    has_failed: bool,
     wait: LongWait,
 }
 
@@ -106,6 +115,7 @@ impl<'a> PageReads<'a> {
             client,
             pause: None,
             sent: None,
+            has_failed: false,
             wait: LongWait::default(),
         }
     }
@@ -145,21 +155,28 @@ impl<'a> PageReads<'a> {
                 Some(sent) => sent,
                 none => none.insert(
                     self.client
-                        .send_read(question.to_bytes(), freshness)
+                        .send_read(question.to_bytes(), freshness, self.has_failed)
                         .await?,
                 ),
             };
-            let answered = sent.await;
-            self.sent = None;
-            if let Some(answer) = answered.map_err(|_| ReadError::Stopped)?? {
-                self.wait.on_success();
-                let page =
-                    postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
-                return Ok((answer.decree, page));
+            let ended = if self.has_failed {
+                timer::within(REPORT_CHECK_EVERY, sent).await
+            } else {
+                Some(sent.await)
+            };
+            if let Some(ended) = ended {
+                self.sent = None;
+                let answer = ended.map_err(|_| ReadError::Stopped)??;
+                self.has_failed = answer.is_none();
+                if let Some(answer) = answer {
+                    self.wait.on_success();
+                    let page = postcard::from_bytes(&answer.reply);
+                    return Ok((answer.decree, page.map_err(|_| FollowError::Unsupported)?));
+                }
+                self.delay_next_question();
             }
             self.wait
                 .on_failure(format_args!("the newest state of the order"));
-            self.delay_next_question();
         }
     }
 }

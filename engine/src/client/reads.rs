@@ -55,12 +55,16 @@ pub(super) struct Read {
     pub(super) fresh: bool,
     /// The client has seen this decree.
     pub(super) floor: Decree,
+    /// When the present round began, and when it times out.
     pub(super) begun: Time,
-    /// When the client waits no longer.
     pub(super) due: Time,
-    /// The learners that got the question, and those that got it a second time.
+    /// How many rounds may follow this one.
+    pub(super) repeats_left: u8,
+    /// The learners that got the question in this round, and those that got it a second time.
     pub(super) asked: NodeSet,
     pub(super) asked_again: NodeSet,
+    /// Those that got it in earlier rounds. None in the first round.
+    asked_before: Option<NodeSet>,
     /// The acceptors that got `AskFrontier`.
     pub(super) asked_for_frontier: NodeSet,
     answers: EqualAnswers<Answer>,
@@ -90,13 +94,40 @@ impl Read {
             floor,
             begun: wait.start,
             due: wait.end,
+            repeats_left: 0,
             asked: NodeSet::EMPTY,
             asked_again: NodeSet::EMPTY,
+            asked_before: None,
             asked_for_frontier: NodeSet::EMPTY,
             answers: EqualAnswers::default(),
             frontiers: Vec::new(),
             told_frontier: NodeSet::EMPTY,
         }
+    }
+
+    /// Begins another round. Answers to the earlier ones still count.
+    pub(super) fn repeat(&mut self, wait: Range<Time>) {
+        let before = self.asked_before.unwrap_or(NodeSet::EMPTY);
+        self.asked_before = Some(before.union(self.asked));
+        self.asked = NodeSet::EMPTY;
+        self.asked_again = NodeSet::EMPTY;
+        self.asked_for_frontier = NodeSet::EMPTY;
+        self.repeats_left -= 1;
+        (self.begun, self.due) = (wait.start, wait.end);
+    }
+
+    pub(super) fn is_repeated(&self) -> bool {
+        self.asked_before.is_some()
+    }
+
+    pub(super) fn has_asked(&self, node: NodeId) -> bool {
+        self.asked.contains(node) || self.asked_before.is_some_and(|them| them.contains(node))
+    }
+
+    /// A leader with its lease has named the newest decree. That replaces the frontiers.
+    pub(super) fn on_newest(&mut self, decree: Decree) {
+        self.fresh = false;
+        self.floor = self.floor.max(decree);
     }
 
     pub(super) fn on_answer(&mut self, from: NodeId, decree: Decree, reply: Option<&[u8]>) {
@@ -149,9 +180,9 @@ impl Read {
         outdated
     }
 
-    /// Whether no more answers will come.
+    /// Whether all learners of this round have answered.
     pub(super) fn is_complete(&self) -> bool {
-        self.answers.count() == self.asked.len()
+        !self.asked.is_empty() && self.asked.minus(self.answers.senders(|_| true)).is_empty()
     }
 }
 

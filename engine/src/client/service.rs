@@ -231,6 +231,8 @@ pub(super) enum CallKind {
 pub(super) struct Read {
     pub question: Vec<u8>,
     pub freshness: Freshness,
+    /// See [`ClientCore::read_persistently`].
+    pub is_persistent: bool,
     pub answer: oneshot::Sender<Result<Option<Answer>, ReadError>>,
     pub permit: OwnedSemaphorePermit,
 }
@@ -416,7 +418,12 @@ impl ClientService {
                 continue;
             }
             let token = self.pending.next;
-            match core.read(&read.question, read.freshness, token, now) {
+            let begun = if read.is_persistent {
+                core.read_persistently(&read.question, read.freshness, token, now)
+            } else {
+                core.read(&read.question, read.freshness, token, now)
+            };
+            match begun {
                 Ok(()) => self.pending.put(Waiter::Read(read.answer), read.permit),
                 Err(CallRefused::WouldBlock) => {
                     self.waiting_reads.push_front(read);

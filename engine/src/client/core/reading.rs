@@ -6,6 +6,7 @@
 //! | a link comes up | asks that node, too |
 //! | an answer from a state that turns out too old | asks that learner again, and names the decree. The read gets one more round trip |
 //! | enough equal answers | ends the read |
+//! | the time-out of a persistent read | asks again under the same number, [`REPEATS_MAX`] times at most |
 //! | all learners have answered, and too few equally; or its time-out has passed | ends it as unanswered. The host lets the cluster order the question |
 //!
 //! A node of release 0.1 answers on all links of an identity. So each run of a client has its own
@@ -29,6 +30,8 @@ use crate::types::{Decree, NodeId, NodeSet, Time};
 /// Before the first answer, a read waits this many times `retry`. The default then covers any two
 /// places on earth, also for a program that reads only once.
 const FIRST_WAIT_RETRIES: u32 = 4;
+/// A persistent read ends, too, because its caller may have gone.
+const REPEATS_MAX: u8 = 8;
 
 #[derive(Debug)]
 pub(super) struct Reads {
@@ -88,9 +91,12 @@ impl Reads {
                 floor,
                 begun,
                 due,
+                repeats_left,
                 ..
             } = read;
+            let repeats_left = *repeats_left;
             *read = Read::new(*token, question, *fresh, *floor, *begun..*due);
+            read.repeats_left = repeats_left;
         }
     }
 
@@ -134,29 +140,52 @@ impl ClientCore {
         Ok(())
     }
 
+    /// A [`read`](Self::read) that outlasts time-outs, for a caller that cannot have its question
+    /// ordered.
+    pub(crate) fn read_persistently(
+        &mut self,
+        question: &[u8],
+        freshness: Freshness,
+        token: u64,
+        now: Time,
+    ) -> Result<(), CallRefused> {
+        self.read(question, freshness, token, now)?;
+        let read = self.reads.under_way.get_mut(&self.reads.last);
+        read.expect("it has just begun").repeats_left = REPEATS_MAX;
+        Ok(())
+    }
+
     /// Those of `nodes` that have a link.
     pub(super) fn linked(&self, nodes: NodeSet) -> NodeSet {
         nodes.minus(nodes.minus(self.links))
     }
 
-    /// Ends the reads that are due, and sends the new ones.
+    /// Ends or repeats the reads that are due, and sends the new ones.
     pub(super) fn flush_reads(&mut self, now: Time, fx: &mut dyn ClientEffects) {
         let linked = self.linked(self.learners);
         let mut learners = linked;
         let acceptors = self.linked(self.sender.configuration.acceptors());
+        let call_wait = self.retry_time.wait();
         let Reads {
             under_way,
             preferred,
             timeout,
             ..
         } = &mut self.reads;
-        let late = under_way.extract_if(.., |_, read| read.due <= now);
-        for (_, read) in late {
+        under_way.retain(|_, read| {
+            if read.due > now {
+                return true;
+            }
             // The learner may hang.
             *preferred += 1;
             timeout.timed_out(read.begun, now);
-            fx.answered(read.token, ReadOutcome::Unanswered);
-        }
+            if read.repeats_left == 0 {
+                fx.answered(read.token, ReadOutcome::Unanswered);
+                return false;
+            }
+            read.repeat(now..now + call_wait.max(timeout.wait()));
+            true
+        });
         if self.reply_quorum == 1 && !learners.is_empty() {
             let place = *preferred % learners.len();
             learners = learners.iter().skip(place).take(1).collect();
@@ -202,9 +231,11 @@ impl ClientCore {
         }
         self.newest.update(from, decree);
         match self.reads.under_way.get_mut(&number) {
-            Some(read) if read.asked.contains(from) => {
+            Some(read) if read.has_asked(from) => {
                 // The leader holds its lease, and it does not lie.
-                read.fresh &= !(newest && self.reply_quorum == 1);
+                if newest && self.reply_quorum == 1 {
+                    read.on_newest(decree);
+                }
                 read.on_answer(from, decree, reply);
                 self.end_if_agreed(now, number, fx);
             }
@@ -238,7 +269,10 @@ impl ClientCore {
         let newest = self.newest.get();
         if let Some((decree, reply)) = read.agreed(needed, newest, self.reply_quorum) {
             fx.answered(read.token, ReadOutcome::Answered { decree, reply });
-            self.reads.timeout.answered(now.since(read.begun));
+            // After a repeat, nobody knows which copy was answered.
+            if !read.is_repeated() {
+                self.reads.timeout.answered(now.since(read.begun));
+            }
             self.reads.under_way.remove(&number);
             self.reads.saw(decree);
             return;

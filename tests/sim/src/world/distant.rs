@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use twostep_engine::__private::order::read_persistently;
 use twostep_engine::client::{
     CallOutcome, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError, ReadOutcome,
     SessionHandle,
@@ -30,6 +31,7 @@ struct Follower {
     pool: Pool,
     sent: Vec<ClientMessage>,
     has_begun: bool,
+    has_failed: bool,
 }
 
 impl World<'_> {
@@ -56,12 +58,17 @@ impl World<'_> {
             pool: self.pool.clone(),
             sent: Vec::new(),
             has_begun: false,
+            has_failed: false,
         };
         let until = self.now + self.scenario.clients.retry_max * ATTEMPTS_MAX;
         while !follower.has_begun && self.now <= until {
             if core.unresolved() == 0 {
                 let question = workload::get(SHARED_COUNTER);
-                let read = core.read(&question, Freshness::Stale, 0, self.now);
+                let read = if follower.has_failed {
+                    read_persistently(&mut core, &question, Freshness::Stale, self.now)
+                } else {
+                    core.read(&question, Freshness::Stale, 0, self.now)
+                };
                 read.expect("the question is short");
             }
             core.flush(self.now, &mut follower);
@@ -134,6 +141,7 @@ impl ClientEffects for Follower {
     }
 
     fn answered(&mut self, _: u64, outcome: ReadOutcome<'_>) {
-        self.has_begun |= outcome != ReadOutcome::Unanswered;
+        self.has_failed = outcome == ReadOutcome::Unanswered;
+        self.has_begun |= !self.has_failed;
     }
 }

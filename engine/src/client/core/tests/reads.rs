@@ -253,3 +253,82 @@ fn a_read_also_asks_the_nodes_whose_links_come_up_later() {
     let expected = [(vec![2], Some((0, true))), (vec![4], None)];
     assert_eq!(client.sink.queries, expected);
 }
+
+fn read_persistently(client: &mut TestClient, freshness: Freshness) {
+    let begun = client
+        .core
+        .read_persistently(b"?", freshness, 7, client.now);
+    begun.unwrap();
+    client.flush();
+}
+
+/// Lets all time-outs pass that come before this time. Returns the nodes that got each `Query`.
+fn asked_until(client: &mut TestClient, until: Time) -> Vec<Vec<u16>> {
+    while client.core.deadline().is_some_and(|due| due < until) {
+        client.pass();
+    }
+    client.now = until;
+    let sent = std::mem::take(&mut client.sink.queries).into_iter();
+    sent.filter_map(|(to, query)| query.map(|_| to)).collect()
+}
+
+#[test]
+fn a_persistent_read_takes_answers_that_come_long_after_retry_max() {
+    let mut client = with_defaults();
+    let (begun, second) = (client.now, Duration::from_secs(1));
+    read_persistently(&mut client, Freshness::Fresh);
+    asked_until(&mut client, begun + 3 * second);
+    (0..3).for_each(|from| frontier(&mut client, from, 1, 5));
+    answer(&mut client, 0, 1, 5, b"a");
+    asked_until(&mut client, begun + 10 * second);
+    assert_eq!(client.ended(), []);
+    answer(&mut client, 1, 1, 5, b"a");
+    assert_eq!(client.ended(), answered(5, b"a"));
+    read(&mut client, Freshness::Fresh);
+    let due = client.core.deadline();
+    assert_eq!(due, Some(client.now + 2 * second), "nothing was measured");
+}
+
+#[test]
+fn a_persistent_read_asks_the_next_learner_and_still_hears_the_first() {
+    let mut client = TestClient::with(FaultModel::Crash, Admission::Link, |_| {});
+    let until = client.now + Duration::from_secs(1);
+    read_persistently(&mut client, Freshness::Stale);
+    assert_eq!(asked_until(&mut client, until), [[0], [1]]);
+    answer(&mut client, 2, 1, 5, b"b");
+    assert_eq!(client.ended(), [], "nobody asked it");
+    answer(&mut client, 0, 1, 5, b"a");
+    assert_eq!(client.ended(), answered(5, b"a"));
+}
+
+#[test]
+fn a_persistent_read_ends_after_eight_repeats() {
+    let mut client = with_defaults();
+    let until = client.now + Duration::from_secs(18);
+    read_persistently(&mut client, Freshness::Stale);
+    assert_eq!(asked_until(&mut client, until).len(), 9);
+    assert_eq!(client.ended(), UNANSWERED);
+}
+
+#[test]
+fn a_lease_does_not_make_the_answer_of_another_learner_fresh() {
+    let mut client = TestClient::with(FaultModel::Crash, Admission::Link, |tuning| {
+        tuning.read_lease = true;
+    });
+    client.status(1, 4, 9);
+    client.core.link_down(NodeId(1), client.now);
+    let sent = read(&mut client, Freshness::Fresh);
+    assert_eq!(sent[0], (vec![0], Some((0, true))));
+    answer(&mut client, 0, 1, 5, b"old");
+    client.core.link_up(NodeId(1));
+    client.core.link_down(NodeId(0), client.now);
+    client.flush();
+    let newest = Message::Answer {
+        number: number(1),
+        decree: Decree(9),
+        newest: true,
+        reply: Some(b"new"),
+    };
+    client.receive(1, &newest);
+    assert_eq!(client.ended(), answered(9, b"new"));
+}
