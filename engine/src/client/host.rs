@@ -377,7 +377,7 @@ impl Service for ClientHost<'_> {
         let (Party::Node(from), now) = (from, self.time(net.now())) else {
             return;
         };
-        self.silence.end();
+        self.silence.interrupt();
         self.is_admitted = true;
         if is_about_order(bytes) {
             return self.application.order_answered(from, bytes);
@@ -407,8 +407,12 @@ impl Service for ClientHost<'_> {
         {
             self.is_news |= self.cluster.with_state.insert(from);
         }
+        let waited = self.core.unresolved();
         let (core, mut sink) = self.step(net, now);
         core.on_message(now, from, &message, &mut sink);
+        if waited == 0 || self.core.unresolved() < waited {
+            self.silence.end();
+        }
     }
 
     fn link_up(&mut self, _net: &mut Net, _link: LinkId, party: Party) {

@@ -3,6 +3,9 @@
 //! The client's address may have changed, or a firewall may have forgotten its connections. TCP
 //! reports that after ten seconds or more. New connections work at once, so the client dials all
 //! nodes again. Nodes answer each retry, so a cluster that only serves slowly is not silent.
+//!
+//! A slow read is silent, though, and its answer needs the link that asked. So a node's greeting on a
+//! new link does not restore the short patience.
 
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Silence {
     /// Since when calls wait and no message comes.
     since: Option<Time>,
-    /// It doubles with each new attempt, until a message comes.
+    /// It doubles with each new attempt, until a message helps.
     patience: Duration,
 }
 
@@ -28,6 +31,11 @@ impl Silence {
     }
 
     /// A node sent a message.
+    pub fn interrupt(&mut self) {
+        self.since = None;
+    }
+
+    /// A message has ended a call or a read, or none waits.
     pub fn end(&mut self) {
         *self = Silence::new();
     }
@@ -79,5 +87,15 @@ mod tests {
         assert_eq!(dials(&[7], |second| second < 10), [2, 6, 9]);
         let all: Vec<u64> = (0..60).collect();
         assert!(dials(&all, |_| true).is_empty());
+    }
+
+    #[test]
+    fn a_greeting_keeps_the_longer_patience() {
+        let (mut silence, second) = (Silence::new(), |count: u64| Time(count * 1_000_000_000));
+        assert!(!silence.is_too_long(true, second(0)));
+        assert!(silence.is_too_long(true, second(2)));
+        silence.interrupt();
+        assert!(!silence.is_too_long(true, second(3)));
+        assert_eq!(silence.deadline(), Some(second(7)));
     }
 }

@@ -11,6 +11,7 @@ mod changed_files;
 mod client;
 #[path = "../cluster/mod.rs"]
 mod cluster;
+mod late_answers;
 mod producer;
 mod programs;
 mod shared_identity;

@@ -32,6 +32,8 @@ use crate::types::{Decree, NodeId, NodeSet, Time};
 const FIRST_WAIT_RETRIES: u32 = 4;
 /// A persistent read ends, too, because its caller may have gone.
 const REPEATS_MAX: u8 = 8;
+/// Beyond this many reads under way, no new one is persistent. So ordinary reads keep most places.
+const PERSISTENT_MAX: usize = QUERIES_MAX / 4;
 
 #[derive(Debug)]
 pub(super) struct Reads {
@@ -150,8 +152,10 @@ impl ClientCore {
         now: Time,
     ) -> Result<(), CallRefused> {
         self.read(question, freshness, token, now)?;
-        let read = self.reads.under_way.get_mut(&self.reads.last);
-        read.expect("it has just begun").repeats_left = REPEATS_MAX;
+        if self.reads.len() <= PERSISTENT_MAX {
+            let read = self.reads.under_way.get_mut(&self.reads.last);
+            read.expect("it has just begun").repeats_left = REPEATS_MAX;
+        }
         Ok(())
     }
 

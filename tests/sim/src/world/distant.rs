@@ -1,7 +1,7 @@
 //! A client that is far from all nodes, and a follower that begins there.
 //!
 //! A follower begins with a read. It has made no call that could have measured the round trip, and
-//! the cluster never orders its question. So only the time-out of reads lets it begin.
+//! the cluster never orders its question. So it must wait long enough, or take a late answer.
 
 use std::sync::Arc;
 

@@ -311,6 +311,14 @@ fn a_persistent_read_ends_after_eight_repeats() {
 }
 
 #[test]
+fn persistent_reads_leave_most_places_to_others() {
+    let mut client = with_defaults();
+    (0..256).for_each(|_| read_persistently(&mut client, Freshness::Fresh));
+    client.pass();
+    assert_eq!(client.core.unresolved(), 64);
+}
+
+#[test]
 fn a_lease_does_not_make_the_answer_of_another_learner_fresh() {
     let mut client = TestClient::with(FaultModel::Crash, Admission::Link, |tuning| {
         tuning.read_lease = true;
