@@ -116,6 +116,10 @@ impl Read {
         (self.begun, self.due) = (wait.start, wait.end);
     }
 
+    pub(super) fn is_persistent(&self) -> bool {
+        self.repeats_left > 0 || self.is_repeated()
+    }
+
     pub(super) fn is_repeated(&self) -> bool {
         self.asked_before.is_some()
     }

@@ -32,7 +32,7 @@ use crate::types::{Decree, NodeId, NodeSet, Time};
 const FIRST_WAIT_RETRIES: u32 = 4;
 /// A persistent read ends, too, because its caller may have gone.
 const REPEATS_MAX: u8 = 8;
-/// Beyond this many reads under way, no new one is persistent. So ordinary reads keep most places.
+/// Beyond this many persistent reads, a new one is ordinary. So ordinary reads keep most places.
 const PERSISTENT_MAX: usize = QUERIES_MAX / 4;
 
 #[derive(Debug)]
@@ -152,7 +152,8 @@ impl ClientCore {
         now: Time,
     ) -> Result<(), CallRefused> {
         self.read(question, freshness, token, now)?;
-        if self.reads.len() <= PERSISTENT_MAX {
+        let reads = self.reads.under_way.values();
+        if reads.filter(|read| read.is_persistent()).count() < PERSISTENT_MAX {
             let read = self.reads.under_way.get_mut(&self.reads.last);
             read.expect("it has just begun").repeats_left = REPEATS_MAX;
         }

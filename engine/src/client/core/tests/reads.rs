@@ -319,6 +319,15 @@ fn persistent_reads_leave_most_places_to_others() {
 }
 
 #[test]
+fn ordinary_reads_take_no_place_of_a_persistent_one() {
+    let mut client = with_defaults();
+    (0..255).for_each(|_| drop(read(&mut client, Freshness::Fresh)));
+    read_persistently(&mut client, Freshness::Fresh);
+    client.pass();
+    assert_eq!(client.core.unresolved(), 1);
+}
+
+#[test]
 fn a_lease_does_not_make_the_answer_of_another_learner_fresh() {
     let mut client = TestClient::with(FaultModel::Crash, Admission::Link, |tuning| {
         tuning.read_lease = true;
