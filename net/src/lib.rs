@@ -39,6 +39,7 @@ pub mod clock;
 mod config;
 mod cookie;
 pub mod counters;
+mod delegation;
 pub mod driver;
 pub mod fault;
 mod flow;
@@ -87,6 +88,7 @@ pub use sleeper::Sleeper;
 /// For the other crates of twostep only. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::delegation::{Delegate, Owner, Queues};
     pub use crate::net::origin::LinkOrigin;
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};

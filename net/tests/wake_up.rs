@@ -8,6 +8,7 @@ use shuttle::sync::Mutex;
 use shuttle::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use shuttle::sync::mpsc;
 use shuttle::thread;
+use twostep_net::__private::{Owner, Queues};
 use twostep_net::queue::{self, BoundedQueue, Flag, Receiver, Sender, WakeUp};
 
 /// Interleavings per test. They take a few seconds.
@@ -37,13 +38,13 @@ impl<const CARELESS: bool> Flag for Atomic<CARELESS> {
 }
 
 /// A bounded queue with a point of interleaving in each operation.
-struct Queue {
-    items: Mutex<VecDeque<u32>>,
+struct Queue<T = u32> {
+    items: Mutex<VecDeque<T>>,
     capacity: usize,
 }
 
-impl BoundedQueue<u32> for Queue {
-    fn push(&self, item: u32) -> Result<(), u32> {
+impl<T> BoundedQueue<T> for Queue<T> {
+    fn push(&self, item: T) -> Result<(), T> {
         let mut items = self.items.lock().unwrap();
         if items.len() == self.capacity {
             return Err(item);
@@ -51,7 +52,7 @@ impl BoundedQueue<u32> for Queue {
         items.push_back(item);
         Ok(())
     }
-    fn pop(&self) -> Option<u32> {
+    fn pop(&self) -> Option<T> {
         self.items.lock().unwrap().pop_front()
     }
     fn len(&self) -> usize {
@@ -191,4 +192,79 @@ fn every_interleaving_of_the_smallest_case_passes() {
 #[should_panic(expected = "deadlock")]
 fn a_loop_that_sleeps_although_it_was_notified_is_found() {
     shuttle::check_random(|| lanes_and_an_order_loop::<Atomic<true>>(1, 2), RUNS);
+}
+
+struct Checked<const CARELESS: bool>;
+
+impl<const CARELESS: bool> Queues for Checked<CARELESS> {
+    type Of<T> = Queue<T>;
+    type Flag = Atomic<CARELESS>;
+
+    fn with_capacity<T>(capacity: usize) -> Queue<T> {
+        let items = Mutex::default();
+        Queue { items, capacity }
+    }
+}
+
+/// A loop appends decrees to its state, each itself if it may and wants to, or else on a thread.
+/// Bit K of `delegated` is set if it does not want to for decree K.
+fn a_loop_and_its_execution<const CARELESS: bool>(decrees: u32, delegated: u32, sent_max: usize) {
+    let (order, execution) = (Sleep::new(), Sleep::new());
+    let (mut owner, delegate) = Owner::<Vec<u32>, Option<u32>, u32, Checked<CARELESS>>::new(
+        Vec::new(),
+        sent_max,
+        order.wake_up.clone(),
+        execution.wake_up.clone(),
+    );
+    let thread = thread::spawn(move || {
+        // A task without a decree ends the thread.
+        let execute = |state: &mut Vec<u32>, decree: Option<u32>| {
+            state.extend(decree);
+            decree.ok_or(())
+        };
+        while let Ok(has_worked) = delegate.perform_next(execute) {
+            if !has_worked {
+                execution.wait();
+            }
+        }
+    });
+    let mut executed = Vec::new();
+    for decree in 0..decrees {
+        executed.extend(owner.outcome());
+        match owner.state().filter(|_| delegated & 1 << decree == 0) {
+            Some(state) => {
+                state.push(decree);
+                executed.push(decree);
+            }
+            None => owner.delegate(Some(decree)),
+        }
+    }
+    while !owner.is_idle() {
+        match owner.outcome() {
+            Some(decree) => executed.push(decree),
+            None => order.wait(),
+        }
+    }
+    assert_eq!(executed, Vec::from_iter(0..decrees));
+    assert_eq!(owner.state(), Some(&mut executed));
+    owner.delegate(None);
+    thread.join().unwrap();
+    assert_eq!(owner.with_state(|state| state.clone()), executed);
+    Sleep::<Atomic<CARELESS>>::check(&order.slept, &order.rung);
+}
+
+#[test]
+fn decrees_run_once_and_in_order_while_the_state_moves_between_a_loop_and_its_thread() {
+    // A node with lanes delegates each decree. One without does so only after long work.
+    for (delegated, sent_max) in [(0b1111, 2), (0b0101, 1)] {
+        let run = move || a_loop_and_its_execution::<false>(4, delegated, sent_max);
+        shuttle::check_random(run, RUNS / 2);
+        shuttle::check_pct(run, RUNS / 2, DEPTH);
+    }
+}
+
+#[test]
+#[should_panic(expected = "deadlock")]
+fn a_lost_wake_up_between_a_loop_and_its_thread_is_found() {
+    shuttle::check_random(|| a_loop_and_its_execution::<true>(4, 0b1111, 2), RUNS);
 }

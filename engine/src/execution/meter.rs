@@ -4,13 +4,12 @@
 //! *Cost.* One step for each bundle. The meter reads the requests only of a decree that has other
 //! ones than new operations.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use twostep_protocol::__private::{DECREE_COST_BYTES, Usage};
 
 use super::notes::Note;
-use crate::disk::lock;
 use crate::message::batch::{Batch, BundleView, RequestKind, request_bytes};
 use crate::message::part::Append;
 use crate::types::Decree;
@@ -26,8 +25,6 @@ pub(crate) struct Metered {
     pub state_bytes: AtomicU64,
     /// What bundles have cost beyond their earnings.
     pub wasted_bytes: AtomicU64,
-    /// The host takes these in each turn, so they cover at most a window of decrees.
-    pub usages: Mutex<Vec<Usage>>,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +33,8 @@ pub(crate) struct Meter {
     pub shared: Option<Arc<Metered>>,
     /// Whether the present decree has a request that is neither an append nor in a run of operations.
     pub has_other_requests: bool,
+    /// The host takes these in each turn, so they cover at most a window of decrees.
+    pub usages: Vec<Usage>,
 }
 
 impl Meter {
@@ -50,7 +49,7 @@ impl Meter {
             return;
         };
         let note = note.filter(|note| has_other_requests || !note.skipped.is_empty());
-        let mut usages = lock(&shared.usages);
+        let usages = &mut self.usages;
         let mut add = |usage: Usage| {
             if usage.cost_bytes > usage.earned_bytes {
                 shared

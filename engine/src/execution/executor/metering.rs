@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use twostep_protocol::__private::Usage;
+
 use super::Executor;
 use crate::execution::meter::Metered;
 use crate::execution::state_machine::StateMachine;
@@ -14,6 +16,11 @@ impl<S: StateMachine> Executor<S> {
     pub(crate) fn meter_into(&mut self, shared: Arc<Metered>) {
         self.meter.shared = Some(shared);
         self.publish_readings();
+    }
+
+    /// Moves what clients have used since the last call to the end of `usages`.
+    pub(crate) fn take_usages(&mut self, usages: &mut Vec<Usage>) {
+        usages.append(&mut self.meter.usages);
     }
 
     /// Meters a decree. Its requests must be executed, and the retention table must have seen it.

@@ -13,7 +13,6 @@ use twostep_protocol::__private::{GateReadings, GateReport, Space, gate_port};
 
 use super::ports::Links;
 use super::replica_host::Host;
-use crate::disk::lock;
 use crate::node::order::PeerMessage;
 use crate::order::messages::TAG;
 use crate::types::{NodeId, NodeSet};
@@ -32,11 +31,12 @@ impl Host {
     }
 
     /// Gives the gate what it needs for the next tick.
-    pub(super) fn feed_gate(&self) {
+    pub(super) fn feed_gate(&mut self) {
+        let usages = self.execution.take_usages();
         let disk = self.outbox.order.space();
         let is_agreed = disk.metered.is_agreed.load(Relaxed);
         let Some(replica) = self.machine.replica() else {
-            return lock(&disk.metered.usages).clear();
+            return;
         };
         let measured = self.outbox.order.measured_space();
         let mut port = gate_port(replica);
@@ -50,7 +50,7 @@ impl Host {
             // A Byzantine strategy may withhold ticks from its replica, so old usages could pile
             // up.
             port.usages.clear();
-            port.usages.append(&mut lock(&disk.metered.usages));
+            port.usages.extend(usages);
         }
     }
 

@@ -32,4 +32,5 @@ mod snapshots;
 pub mod start;
 pub mod status_collector;
 mod succession;
+mod tasks;
 mod turn;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twostep_protocol::__private::Usage;
+
 use crate::machine::{Input, Replies, SnapshotOutcome};
 use crate::message::{EpochDecision, RequestNames};
 use crate::types::{ClientId, Decree, Digest, NodeId};
@@ -11,6 +13,8 @@ pub(super) enum ExecutionOutcome {
     Executed {
         decree: Decree,
         replies: Replies,
+        /// What the gate needs to know of the decree.
+        usages: Vec<Usage>,
         /// The running digest of all results.
         results: Digest,
         imaged: bool,
@@ -43,6 +47,13 @@ pub(super) enum ExecutionOutcome {
     /// A task that has nothing for the replica.
     Done,
     Snapshot(SnapshotOutcome, Option<EpochDecision>),
+}
+
+/// The buffers of an outcome that the loop has used.
+#[derive(Default)]
+pub(super) struct Spare {
+    pub replies: Replies,
+    pub usages: Vec<Usage>,
 }
 
 impl ExecutionOutcome {

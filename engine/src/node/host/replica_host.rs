@@ -193,7 +193,7 @@ impl Host {
                 if let Some(stall) = &self.stall {
                     stall.read_skips(decree, &batch, &self.identification.cluster.configuration);
                 }
-                let Some(mut state) = self.execution.in_place() else {
+                let Some(state) = self.execution.in_place() else {
                     self.execution.execute_later(decree, batch);
                     continue;
                 };
@@ -218,7 +218,7 @@ impl Host {
                     Question::Snapshot(task) => self.snapshots.perform(task),
                     Question::Archive(task) => self.snapshots.read_archive(task),
                     question => {
-                        let Some(mut state) = self.execution.in_place() else {
+                        let Some(state) = self.execution.in_place() else {
                             self.execution.answer_later(question);
                             continue;
                         };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use twostep_protocol::__private::fill_window;
 
 use super::execution::NodeExecutor;
-use super::outcome::ExecutionOutcome;
+use super::outcome::{ExecutionOutcome, Spare};
 use super::ports::Links;
 use super::replica_host::Host;
 use super::snapshots::FromSnapshots;
@@ -22,7 +22,7 @@ impl Host {
     /// Tells the machine what the restored state says about the end of the epoch. A loop calls this
     /// first.
     pub fn begin(&mut self, links: &mut impl Links, now: Instant) {
-        let decision = self.execution.lock().executor.epoch_decision();
+        let decision = self.with_executor(|executor| executor.epoch_decision());
         self.step(links, self.time(now), Input::Epoch(decision));
     }
 
@@ -122,18 +122,23 @@ impl Host {
             self.step(links, now, input);
         }
         match outcome {
-            ExecutionOutcome::Executed { replies, took, .. } => {
+            ExecutionOutcome::Executed {
+                replies,
+                usages,
+                took,
+                ..
+            } => {
                 self.outbox.stages.record(Stage::Execute, took);
                 self.outbox
                     .stages
                     .record(Stage::Reply, platform::since(begun));
-                self.execution.recycle_replies(replies);
+                self.execution.recycle(Spare { replies, usages });
             }
             ExecutionOutcome::Snapshot(SnapshotOutcome::Installed(_), _) => {}
             _ => return,
         }
         if let Some(simulator) = links.simulator() {
-            simulator.on_state(&mut self.execution.lock().executor);
+            self.with_executor(|executor| simulator.on_state(executor));
         }
     }
 
@@ -167,7 +172,7 @@ impl Host {
 
     /// Lets the simulator look at the state, or damage it.
     pub fn with_executor<T>(&self, look: impl FnOnce(&mut NodeExecutor) -> T) -> T {
-        look(&mut self.execution.lock().executor)
+        self.execution.with_executor(look)
     }
 
     /// Whether the execution thread's next task is a decree. The simulator adds a delay to such
