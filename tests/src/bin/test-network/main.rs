@@ -71,6 +71,9 @@ struct Args {
     /// Try each single fault of these kinds on a new cluster, and fail unless it serves [default: all kinds]
     #[arg(long, value_name = "KINDS", num_args = 0..=1, value_delimiter = ',', default_missing_value = "missing,one-way,firewall,old-address", conflicts_with_all = ["loopback", "kill_leader_at_ms", "rounds"])]
     link_faults: Vec<Kind>,
+    /// Do not start this node. Node 0 is the first leader of `twostep`
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["kill_leader_at_ms", "link_faults"])]
+    down: Option<usize>,
     /// The number of measurements, each with a new cluster
     #[arg(long, value_name = "N", default_value_t = 1)]
     rounds: u32,
@@ -174,13 +177,21 @@ fn main() -> Result<()> {
 /// Measures a new cluster on a new network. Returns its speed, and a line with all figures.
 fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, String)> {
     let nodes = system.create(folder)?;
+    if let Some(down) = args.down.filter(|down| *down >= nodes) {
+        return Err(format!(
+            "--down {down}: the cluster has the nodes 0 to {}",
+            nodes - 1
+        )
+        .into());
+    }
     let (links, rate) = (args.links(nodes), args.rate());
     let network = if args.loopback {
         TestNetwork::loopback()?
     } else {
         TestNetwork::start(links)?
     };
-    let started = (0..nodes).map(|node| start_node(system, folder, &network, node));
+    let up = (0..nodes).filter(|node| args.down != Some(*node));
+    let started = up.map(|node| start_node(system, folder, &network, node));
     let mut running = started.collect::<Result<Vec<_>>>()?;
     let sent = |host| network.sent_bytes(host);
     let before: Vec<u64> = (0..=nodes).map(sent).collect();
