@@ -11,14 +11,17 @@ from pathlib import Path
 
 import chart
 import cometbft
+import components
 import gateway
 import kafka
 import lasting
 import loads
 import ordering
 import peers
+import pieces
 import replicas
 import single_appends
+import steps
 from tables import Rows, replace, table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -26,6 +29,7 @@ PAGE = ROOT / "bench/measurements.md"
 # The heading of the first column, and what measures each row once.
 TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "kafka": ("system, and load", kafka.figures),
+    "steps": ("mode, and delay one way", steps.figures),
     "appends": ("appends of one producer, up to a follower", loads.appends),
     "main": ("calls of the key-value store", loads.main),
     "loads": ("flags", loads.others),
@@ -42,6 +46,10 @@ TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "faults": ("what", loads.faults),
     "growth": ("state on disk", loads.growth),
     "cores": ("cores", loads.cores),
+    "pieces": ("flags", pieces.on_loopback),
+    "pieces-links": ("flags, and loss", pieces.on_links),
+    "pieces-cores": ("options", pieces.with_all_cores),
+    "components": ("what", components.figures),
 }
 
 
@@ -55,8 +63,8 @@ def caption(runs: int) -> str:
 def write(name: str, runs: list[Rows]) -> None:
     text = f"{table(TABLES[name][0], runs)}\n\n{caption(len(runs))}"
     replace(PAGE, name, text)
-    if name == "main":
-        replace(ROOT / "README.md", name, table(TABLES[name][0], runs, ["a second", "p50, ms", "p99, ms"]))
+    if name == "steps":
+        replace(ROOT / "README.md", name, steps.summary(PAGE.read_text()))
     elif name == "kafka":
         replace(ROOT / "README.md", name, kafka.summary(runs))
         (ROOT / "docs/kafka.svg").write_text(chart.beside_kafka(PAGE.read_text()))

@@ -21,8 +21,8 @@ def cell(figures: list[float]) -> str:
     return median if least == most else f"{median} ({least}{' to ' if least[0] == '-' else '–'}{most})"
 
 
-def table(heading: str, runs: list[Rows], columns: list[str] | None = None) -> str:
-    columns = columns or list(dict.fromkeys(column for row in runs[0].values() for column in row))
+def table(heading: str, runs: list[Rows]) -> str:
+    columns = list(dict.fromkeys(column for row in runs[0].values() for column in row))
     lines = [f"| {' | '.join([heading, *columns])} |", "|---" * (len(columns) + 1) + "|"]
     for row in runs[0]:
         cells = (cell([run[row][column] for run in runs if column in run[row]]) for column in columns)
