@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+pub use twostep_net::__private::first_to_answer;
 use twostep_net::Transport;
+
 pub use twostep_protocol::__private::{Notice, Rule, Space, mark, mark_if, record_marks};
 
 pub use crate::body_coding::{ENCODED_BODY, encodes_body};

@@ -33,6 +33,7 @@ impl Address {
     }
 
     /// Asks the system for the present addresses, at least one. This can block for many seconds.
+    /// The address that the system prefers is the first, and the two families alternate.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let found: Vec<SocketAddr> = match self {
             Address::Socket(addr) => vec![*addr],
@@ -45,8 +46,21 @@ impl Address {
         if found.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "it has no address"));
         }
-        Ok(found)
+        Ok(alternate_families(&found))
     }
+}
+
+/// Lists each address once. If one family is dead, the second attempt already uses the other one.
+fn alternate_families(found: &[SocketAddr]) -> Vec<SocketAddr> {
+    let mut ranked: Vec<(usize, SocketAddr)> = Vec::new();
+    for addr in found {
+        if ranked.iter().all(|(_, earlier)| earlier != addr) {
+            let is_alike = |(_, earlier): &&(_, SocketAddr)| earlier.is_ipv4() == addr.is_ipv4();
+            ranked.push((ranked.iter().filter(is_alike).count(), *addr));
+        }
+    }
+    ranked.sort_by_key(|(rank, addr)| (*rank, addr.is_ipv4() != found[0].is_ipv4()));
+    ranked.into_iter().map(|(_, addr)| addr).collect()
 }
 
 impl From<SocketAddr> for Address {
@@ -152,6 +166,14 @@ impl Lookups {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn families_alternate_and_no_address_repeats() {
+        let list = |text: &str| Vec::from_iter(text.split(' ').map(|one| one.parse().unwrap()));
+        let found = list("[::1]:1 [::2]:1 [::1]:1 [::3]:1 127.0.0.1:1 127.0.0.2:1");
+        let expected = list("[::1]:1 127.0.0.1:1 [::2]:1 127.0.0.2:1 [::3]:1");
+        assert_eq!(alternate_families(&found), expected);
+    }
 
     #[test]
     fn names_stay_names_and_other_text_is_refused() {

@@ -19,6 +19,7 @@
 //! * [`packet`]: framing and MACs. [`link`]: one authenticated peer. Neither does I/O. [`refusal`]:
 //!   why links end.
 //! * [`public_pages`]: what a node shows to parties that have no link.
+//! * `bind`: which addresses a listener serves. `race`: how a thread tries the addresses of a name.
 //! * `cookie`: what a stranger must return before we spend anything on it.
 //! * On a stream, `large_packet` and `reassembly` receive large messages into the buffers that they
 //!   keep. On datagrams: `replay` (counters already received), `fragments` (incomplete messages),
@@ -33,12 +34,15 @@
 //! the loop: a full send buffer drops the message, and the protocol retransmits what matters.
 
 mod address;
+mod bind;
 mod by_key;
 pub mod choice;
 pub mod clock;
 mod config;
 mod cookie;
 pub mod counters;
+#[cfg(test)]
+mod dial_tests;
 pub mod driver;
 pub mod fault;
 mod flow;
@@ -56,6 +60,7 @@ mod poller;
 pub mod pool;
 pub mod public_pages;
 pub mod queue;
+mod race;
 pub mod reactor;
 mod reassembly;
 pub mod refusal;
@@ -87,10 +92,13 @@ pub use sleeper::Sleeper;
 /// For the other crates of twostep only. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::bind::{is_local, listen_addresses, tcp_listener};
     pub use crate::net::origin::LinkOrigin;
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};
+    pub use crate::public_pages::source::PageSource;
     use crate::queue::{SendError, Sender};
+    pub use crate::race::{first_to_answer, race};
 
     /// Which memory gets transparent huge pages.
     pub mod huge_pages {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::Interest;
 use mio::net::{TcpListener, TcpStream};
 
+use crate::bind::tcp_listener;
 use crate::by_key::ByKey;
 use crate::driver::{Driver, Event, Key, Syscalls};
 use crate::poller::Poller;
@@ -63,7 +64,8 @@ impl Driver for MioDriver {
     }
 
     fn listen(&mut self, key: Key, addr: SocketAddr) -> io::Result<SocketAddr> {
-        self.add_listener(key, TcpListener::bind(addr)?)
+        let listener = tcp_listener(addr, tcp::BACKLOG)?;
+        self.add_listener(key, TcpListener::from_std(listener))
     }
 
     fn listen_shared(&mut self, key: Key, addr: SocketAddr) -> io::Result<SocketAddr> {

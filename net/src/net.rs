@@ -3,6 +3,7 @@
 //! A service receives [`Net`] in its callbacks, to send, dial and close. The
 //! [reactor](crate::reactor) reads and schedules the turns. All I/O goes through the [`Driver`].
 
+mod attempts;
 mod datagrams;
 mod lifecycle;
 pub(crate) mod origin;

@@ -13,6 +13,8 @@
 //! answers only senders who proved their address. The connection counts as a handshake: the same
 //! limits bound their number and their time.
 
+pub(crate) mod source;
+
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
@@ -46,12 +48,8 @@ pub fn read(
     patience: Duration,
 ) -> io::Result<Vec<u8>> {
     let mut reader = PageReader::connect(address, transport, patience)?;
-    let content = reader.read(page, note);
-    if transport == Transport::Udp {
-        // If this is lost, the node closes the connection after some seconds.
-        let _ = reader.send(&Header::new(PacketKind::Close, HEADER_BYTES, 0, MAGIC).to_bytes());
-    }
-    content
+    let first = reader.ask(page.into(), note)?;
+    reader.read_on(page, first)
 }
 
 struct PageReader {
@@ -93,11 +91,10 @@ impl PageReader {
         })
     }
 
-    fn read(&mut self, page: u32, mut note: &[u8]) -> io::Result<Vec<u8>> {
+    /// Reads the rest of a page, after the first `answer`.
+    fn read_on(&mut self, page: u32, mut answer: Vec<u8>) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();
         loop {
-            let place = u64::from(page) | (content.len() as u64) << 32;
-            let answer = self.ask(place, std::mem::take(&mut note))?;
             let length = read_u32(&answer, HEADER_BYTES) as usize;
             content.extend_from_slice(&answer[PART_AT..]);
             if content.len() == length {
@@ -106,6 +103,7 @@ impl PageReader {
             if answer.len() == PART_AT || content.len() > length || length > PAGE_BYTES_MAX {
                 return Err(no_node());
             }
+            answer = self.ask(u64::from(page) | (content.len() as u64) << 32, &[])?;
         }
     }
 
@@ -168,6 +166,15 @@ impl PageReader {
                     Err(error) => Err(error),
                 }
             }
+        }
+    }
+}
+
+impl Drop for PageReader {
+    fn drop(&mut self) {
+        if let Socket::Datagrams(socket) = &self.socket {
+            // If this is lost, the node closes the connection after some seconds.
+            let _ = socket.send(&Header::new(PacketKind::Close, HEADER_BYTES, 0, MAGIC).to_bytes());
         }
     }
 }

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use twostep_crypto::{EphemeralKeys, Identity, MacKey, Party, Scope};
 
 use self::reading::{READ_BYTES_MAX, read};
+use crate::bind::tcp_listener;
 use crate::choice;
 use crate::clock::{Clock, ClockOffset};
 use crate::config::ReactorConfig;
@@ -153,7 +154,8 @@ impl Reactor {
         })
     }
 
-    /// Listens at `addr` and returns the address in use, with a free port instead of port 0.
+    /// Listens at `addr` and returns the address in use, with a free port instead of port 0. `[::]`
+    /// serves both families, or IPv4 on a machine without IPv6. A loop may listen at several addresses.
     pub fn listen(&mut self, addr: SocketAddr) -> Result<SocketAddr, NetError> {
         let listening = self.net.listen(|driver, key| driver.listen(key, addr));
         listening.map_err(|source| cannot_listen(addr, source))
@@ -304,7 +306,7 @@ fn report_downs(net: &mut Net, service: &mut dyn Service) {
 /// Replaces port 0 in `addr` by a free port, and checks that no other process uses the address.
 /// Loops that [share](Reactor::listen_shared) an address cannot notice this themselves.
 pub fn free_address(addr: SocketAddr) -> Result<SocketAddr, NetError> {
-    let listener = std::net::TcpListener::bind(addr);
+    let listener = tcp_listener(addr, 1);
     let found = listener.and_then(|listener| listener.local_addr());
     found.map_err(|source| cannot_listen(addr, source))
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use rustix::net::sockopt;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::Type;
 
 use twostep_crypto::SplitMix;
 
@@ -42,11 +42,11 @@ pub(crate) fn configure(socket: impl AsFd) -> Result<(), Errno> {
 /// A non-blocking listener at an address that several listeners of this process share. The kernel
 /// gives each connection to one of them.
 pub(crate) fn listen_shared(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_nonblocking(true)?;
-    socket.set_reuse_address(true)?;
-    sockopt::set_socket_reuseport(&socket, true)?;
-    socket.bind(&addr.into())?;
+    let socket = crate::bind::bind(addr, Type::STREAM, |socket| {
+        socket.set_nonblocking(true)?;
+        socket.set_reuse_address(true)?;
+        Ok(sockopt::set_socket_reuseport(socket, true)?)
+    })?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }

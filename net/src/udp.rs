@@ -16,11 +16,11 @@
 //! (`UDP_SEGMENT`) and sends several runs per call. It reports only that nobody listens; packets
 //! that fail otherwise count as lost.
 //!
-//! If the node listens at a wildcard address, answers leave from the address that the route
-//! prefers. On a machine with several addresses, listen at the one that peers dial.
+//! Cookies and links use the local address that the peer has dialled, also at a wildcard address.
 
 mod mmsg;
 mod packets;
+mod pktinfo;
 mod sockets;
 
 use std::collections::BTreeMap;
@@ -43,6 +43,7 @@ use crate::public_pages::is_question;
 use crate::queue::WakeUp;
 use mmsg::{DatagramRun, RUNS_MAX};
 use packets::{cannot_cut, is_packet, plan, read_packets};
+use pktinfo::Ends;
 use sockets::{BUFFER_BYTES, interrupted_unless_shortage, join, new_socket};
 
 /// Most bytes to read of a stranger's datagram. A Hello of any version fits.
@@ -53,9 +54,8 @@ const EARLY_BYTES_MAX: usize = 4096;
 pub struct UdpDriver {
     poller: Poller,
     sockets: ByKey<OpenSocket>,
-    /// Accepted links by the address of their peer, to pass on datagrams that reached the listening
-    /// socket.
-    accepted: BTreeMap<SocketAddr, Key>,
+    /// Accepted links by their addresses, to pass on datagrams that reached a listening socket.
+    accepted: BTreeMap<Ends, Key>,
     /// Sockets that may have more to read although no event will report it.
     again: Vec<Key>,
     /// Whether the kernel splits runs. False once it has refused to.
@@ -74,8 +74,8 @@ struct LinkSocket {
     socket: UdpSocket,
     /// Whole packets that reached the listening socket.
     early: Vec<u8>,
-    /// The address under which the driver's `accepted` lists this link.
-    accepted: Option<SocketAddr>,
+    /// The addresses under which the driver's `accepted` lists this link.
+    accepted: Option<Ends>,
     /// The error of an earlier datagram.
     unreachable: Option<io::Error>,
 }
@@ -96,26 +96,21 @@ impl UdpDriver {
         })
     }
 
-    fn add_link(
-        &mut self,
-        key: Key,
-        socket: UdpSocket,
-        peer: Option<SocketAddr>,
-    ) -> io::Result<()> {
+    fn add_link(&mut self, key: Key, socket: UdpSocket, ends: Option<Ends>) -> io::Result<()> {
         // Without this option datagrams arrive one by one, which is only slower.
         let _ = mmsg::join_on_arrival(&socket);
         let both = Interest::READABLE | Interest::WRITABLE;
         self.poller
             .register(key, &mut SourceFd(&socket.as_raw_fd()), both)?;
-        if let Some(peer) = peer {
-            self.accepted.insert(peer, key);
+        if let Some(ends) = ends {
+            self.accepted.insert(ends, key);
         }
         self.sockets.put(
             key,
             OpenSocket::Link(LinkSocket {
                 socket,
                 early: Vec::new(),
-                accepted: peer,
+                accepted: ends,
                 unreachable: None,
             }),
         );
@@ -136,10 +131,7 @@ impl Driver for UdpDriver {
     }
 
     fn listen(&mut self, key: Key, addr: SocketAddr) -> io::Result<SocketAddr> {
-        let socket = new_socket(addr)?;
-        socket.bind(&addr.into())?;
-        let socket = UdpSocket::from(socket);
-        let addr = socket.local_addr()?;
+        let (socket, addr) = sockets::listen(addr)?;
         let mut source = SourceFd(&socket.as_raw_fd());
         self.poller.register(key, &mut source, Interest::READABLE)?;
         self.sockets.put(key, OpenSocket::Listener { socket, addr });
@@ -156,9 +148,9 @@ impl Driver for UdpDriver {
         };
         self.syscalls.reads += 1;
         let mut first = [0; FIRST_BYTES_MAX];
-        let (count, peer) = socket.recv_from(&mut first)?;
-        let first = &first[..count];
-        if let Some(&known) = self.accepted.get(&peer) {
+        let (count, ends) = pktinfo::receive(socket, *addr, &mut first)?;
+        let (first, peer) = (&first[..count], ends.peer);
+        if let Some(&known) = self.accepted.get(&ends) {
             let link = self.link(known)?;
             if is_packet(first) && link.early.len() + count <= EARLY_BYTES_MAX {
                 link.early.extend_from_slice(first);
@@ -176,13 +168,13 @@ impl Driver for UdpDriver {
             if !cookies.takes(now, peer, &nonce, cookie) {
                 let cookie = cookie_packet(&nonce, cookies.make(now, peer, &nonce));
                 // If there is no room the cookie is lost, and the peer retransmits its Hello.
-                drop(socket.send_to(&cookie, peer));
+                drop(pktinfo::send(socket, ends, &cookie));
                 self.syscalls.writes += 1;
                 return Err(io::ErrorKind::Interrupted.into());
             }
         }
         let opened =
-            join(socket, *addr, peer).and_then(|link| self.add_link(key, link, Some(peer)));
+            join(socket, ends.local, peer).and_then(|link| self.add_link(key, link, Some(ends)));
         opened.map_err(interrupted_unless_shortage)?;
         self.link(key)?.early.extend_from_slice(first);
         Ok(peer)
@@ -271,8 +263,8 @@ impl Driver for UdpDriver {
     fn close(&mut self, key: Key) {
         let socket = match self.sockets.take(key) {
             Some(OpenSocket::Link(link)) => {
-                if let Some(peer) = link.accepted {
-                    self.accepted.remove(&peer);
+                if let Some(ends) = link.accepted {
+                    self.accepted.remove(&ends);
                 }
                 link.socket
             }

@@ -58,6 +58,7 @@ use std::time::Duration;
 use rustix::event::{EventfdFlags, eventfd};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 
+use crate::bind::bind;
 use crate::by_key::ByKey;
 use crate::driver::{Driver, Event, FileWrite, Key, Syscalls};
 use crate::queue::WakeUp;
@@ -250,9 +251,7 @@ impl Driver for UringDriver {
     }
 
     fn listen(&mut self, key: Key, addr: SocketAddr) -> io::Result<SocketAddr> {
-        let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_reuse_address(true)?;
-        socket.bind(&addr.into())?;
+        let socket = bind(addr, Type::STREAM, |socket| socket.set_reuse_address(true))?;
         socket.listen(tcp::BACKLOG)?;
         self.add_listener(key, socket)
     }

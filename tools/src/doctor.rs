@@ -1,5 +1,7 @@
 //! `twostep doctor`: checks the machine of a node, and says what each finding costs.
 
+mod addresses;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -11,7 +13,6 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
-use twostep_engine::__private::loopback_warning;
 use twostep_engine::client::Cluster;
 use twostep_engine::configuration::Limits;
 use twostep_engine::discovery::News;
@@ -85,7 +86,7 @@ pub fn run(DoctorArgs { dir, config, json }: &DoctorArgs) -> Result<ExitCode> {
     print("fsync", sync_time(dir));
     print("space", space(&config));
     print("clock", clock(dir));
-    if let Some(warning) = own_name(&config) {
+    if let Some(warning) = addresses::own_name(&config) {
         print("own name", Ok(Warning(warning)));
     }
     let cluster = &config.cluster;
@@ -219,19 +220,6 @@ fn clock(dir: &Path) -> Result<Outcome> {
     Ok(Fine(words))
 }
 
-/// A node that runs knows best where it listens, because a flag may have told it.
-fn own_name(config: &NodeConfig) -> Option<String> {
-    let (cluster, node) = (&config.cluster, config.node);
-    if config.options.listen.is_some() {
-        return None;
-    }
-    let found = cluster.listen_address(node).ok()?;
-    let warning = loopback_warning(&cluster.addresses[usize::from(node.0)], found)?;
-    let running = control::health(&config.folder, Duration::from_secs(5));
-    let listens_elsewhere = running.is_ok_and(|(status, _)| status.listen != found.to_string());
-    (!listens_elsewhere).then_some(warning)
-}
-
 fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcome> {
     let (carrier, begun) = (cluster.carrier, Instant::now());
     let news = News::ask(address, carrier.transport, &cluster.configuration)
@@ -246,7 +234,8 @@ fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcom
         found == node,
         "{address} leads to node {found}, so there is no link. Correct the cluster file"
     );
-    let (mtu, payload) = path_mtu(address.resolve()?[0], carrier.mtu, took)?;
+    let answering = addresses::answering(address, carrier.transport)?;
+    let (mtu, payload) = path_mtu(answering, carrier.mtu, took)?;
     let words = format!("{address} answers in {took:.1?}, path MTU {mtu}");
     Ok(
         if carrier.transport == Transport::Udp && payload < carrier.mtu {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
 use futures_util::future::{Either, select};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -27,6 +27,7 @@ use twostep_engine::__private::{BearerToken, MachineKind, drain};
 use twostep_engine::client::{Client, ClientOptions, ConnectError, SessionPool};
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
+use twostep_net::__private::tcp_listener;
 
 #[cfg(feature = "order")]
 use self::http::Http;
@@ -38,7 +39,7 @@ use crate::connection::{self, Connection};
 use crate::interrupt::Interrupt;
 
 /// Connections that wait to be accepted.
-const BACKLOG: u32 = 4096;
+const BACKLOG: i32 = 4096;
 /// The stack of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 /// How often it looks for a signal.
@@ -275,20 +276,15 @@ async fn refuse_redis(listener: TcpListener, error: String) {
 }
 
 fn listen(address: SocketAddr, has_secret: bool) -> Result<TcpListener> {
-    if !address.ip().is_loopback() && has_secret {
+    let is_loopback = address.ip().to_canonical().is_loopback();
+    if !is_loopback && has_secret {
         warn!(
             "clients send their secret to {address} in the clear; put a proxy with TLS in front of it"
         );
-    } else if !address.ip().is_loopback() {
+    } else if !is_loopback {
         warn!("anybody who reaches {address} acts as this client; prefer 127.0.0.1");
     }
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()
-    } else {
-        TcpSocket::new_v6()
-    }?;
-    socket.set_reuseaddr(true)?;
-    let listener = socket.bind(address).and_then(|()| socket.listen(BACKLOG));
+    let listener = tcp_listener(address, BACKLOG).and_then(TcpListener::from_std);
     listener.with_context(|| format!("cannot listen at {address}"))
 }
 

@@ -13,6 +13,7 @@ use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{RecvFlags, recv};
 use tendermint_proto::v0_38::abci::{Request, RequestFlush, Response, request, response};
 use tracing::warn;
+use twostep_engine::__private::first_to_answer;
 use twostep_engine::node::Stall;
 
 use super::error::{AbciError, OptionsError};
@@ -78,11 +79,8 @@ impl Connection {
         let stream: Box<dyn Stream> = match address {
             Address::Unix(path) => Box::new(UnixStream::connect(path)?),
             Address::Tcp(address) => {
-                let mut stream = Err(io::Error::other("its name has no address"));
-                for address in address.to_socket_addrs()? {
-                    stream = stream.or_else(|_| TcpStream::connect_timeout(&address, SLOW_AFTER));
-                }
-                let stream = stream?;
+                let connect = |at| TcpStream::connect_timeout(&at, SLOW_AFTER);
+                let stream = first_to_answer(address.to_socket_addrs()?.collect(), connect)?;
                 let (own, peer) = (stream.local_addr()?.ip(), stream.peer_addr()?);
                 local_port = (peer.ip().is_loopback() || peer.ip() == own).then_some(peer.port());
                 stream.set_nodelay(true)?;

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use twostep_net::__private::PageSource;
 use twostep_net::{Address, Transport, WakeUp};
 
 pub use self::announcement::{Announcement, SignedAnnouncement};
@@ -209,10 +210,11 @@ impl Discovery {
         let patience = self.page_timeout.wait();
         let started = platform::spawn_thread("discovery", move || {
             let asked = platform::now();
-            let page = |page| {
-                pages::read_page_within(&at, transport, page, &std::mem::take(&mut note), patience)
-            };
-            let news = News::read(&known, page);
+            let news = PageSource::resolve(&at, transport).and_then(|mut source| {
+                News::read(&known, |page| {
+                    source.read(page, &std::mem::take(&mut note), patience)
+                })
+            });
             // The loop may have ended meanwhile.
             let _ = answers.send((at, now..now + platform::since(asked), news));
             waker.wake();

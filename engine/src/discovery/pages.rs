@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use twostep_net::__private::PageSource;
 use twostep_net::pool::Pool;
-use twostep_net::{Address, Transport, public_pages};
+use twostep_net::{Address, Transport};
 use twostep_protocol::certificates::prove_birth;
 
 use super::announcement::{Announcement, SignedAnnouncement};
@@ -61,7 +62,8 @@ impl News {
         transport: Transport,
         known: &Arc<Configuration>,
     ) -> io::Result<News> {
-        News::read(known, |page| read_page(address, transport, page, &[]))
+        let mut source = PageSource::resolve(address, transport)?;
+        News::read(known, |page| source.read(page, &[], PATIENCE))
     }
 
     pub(super) fn read(
@@ -118,21 +120,7 @@ pub(crate) fn read_page(
     page: u32,
     note: &[u8],
 ) -> io::Result<Vec<u8>> {
-    read_page_within(address, transport, page, note, PATIENCE)
-}
-
-pub(super) fn read_page_within(
-    address: &Address,
-    transport: Transport,
-    page: u32,
-    note: &[u8],
-    patience: Duration,
-) -> io::Result<Vec<u8>> {
-    let mut read = Err(io::ErrorKind::NotFound.into());
-    for address in address.resolve()? {
-        read = read.or_else(|_| public_pages::read(address, transport, page, note, patience));
-    }
-    read
+    PageSource::resolve(address, transport)?.read(page, note, PATIENCE)
 }
 
 /// A birth as pages and files have it.

@@ -13,7 +13,6 @@ use twostep_crypto::{ClientId, Party};
 
 use super::Net;
 use super::origin::LinkOrigin;
-use super::peers::Dial;
 use super::table::{Connection, Phase};
 use crate::driver::Key;
 use crate::fault::Direction;
@@ -215,8 +214,8 @@ impl Net {
             peer.state.up_since = Some(now);
             peer.state.last_error = None;
             peer.origin = Some(origin);
-            if peer.dial == Dial::Under(link) {
-                (peer.dial, peer.reached_at) = (Dial::Idle, Some(now));
+            if peer.attempts.ended(link).is_some() {
+                peer.reached_at = Some(now);
             }
             self.replace_link(party, link);
             self.cancel_dial(party);
@@ -344,7 +343,8 @@ impl Net {
             dials && matches!(end, RemoteEnd::Claimed(_))
         };
         if let Some(party) = party.filter(|party| !strange(party)) {
-            let tried = self.peers.get(&party).and_then(|peer| peer.tried);
+            let peer = self.peers.get(&party);
+            let tried = peer.and_then(|peer| peer.attempts.address_of(link));
             let words = match (&why, tried) {
                 (LinkDown::Io(error), Some(addr)) if reached_nobody => {
                     let hint = if self.datagrams { DATAGRAM_HINT } else { "" };

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use twostep_crypto::{NodeId, Party};
 
 use super::Net;
+use super::attempts::Attempts;
 use super::origin::LinkOrigin;
 use super::table::Phase;
 use crate::address::Address;
 use crate::link::{Link, LinkId, dials};
+use crate::race::ATTEMPT_DELAY;
 use crate::refusal::{LinkDown, LinkError, RemoteEnd};
 use crate::tcp::Backoff;
 
@@ -38,10 +40,7 @@ pub struct PeerState {
 
 pub(super) struct Peer {
     pub(super) state: PeerState,
-    /// The address of the last attempt to connect.
-    pub(super) tried: Option<SocketAddr>,
-    /// The number of attempts. A name can have several addresses, which take turns.
-    attempts: usize,
+    pub(super) attempts: Attempts,
     /// The process whose link a newer one replaced last, by its boot nonce.
     pub(super) replaced: Option<[u8; 16]>,
     /// How its link came up, while it has one.
@@ -54,22 +53,25 @@ pub(super) struct Peer {
     pub(super) dial: Dial,
 }
 
+/// What starts the next attempt. Earlier ones may be in flight in each state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dial {
     Idle,
+    /// A round begins then.
     At(Instant),
-    /// An attempt is due, but the peer has a head start until then.
+    /// A round is due, but the peer has a head start until then.
     Yielding(Instant),
     /// The lookup of its name with this number is under way.
     LookUp(u64),
-    Under(LinkId),
+    /// The next address of this round is due then.
+    NextAddress(Instant),
 }
 
 impl Dial {
     fn due_at(self) -> Option<Instant> {
         match self {
-            Dial::At(at) | Dial::Yielding(at) => Some(at),
-            Dial::Idle | Dial::LookUp(_) | Dial::Under(_) => None,
+            Dial::At(at) | Dial::Yielding(at) | Dial::NextAddress(at) => Some(at),
+            Dial::Idle | Dial::LookUp(_) => None,
         }
     }
 }
@@ -80,8 +82,9 @@ impl Net {
     }
 
     /// Connects to `party` at `address`, and reconnects after each loss until
-    /// [`undial`](Self::undial). Each attempt resolves a name anew. Two nodes may dial each
-    /// other, and get one link. [`crate::dials`] says which side tries first.
+    /// [`undial`](Self::undial). Each retry resolves a name anew, and tries all its addresses, 250 ms
+    /// apart. Two nodes may dial each other, and get one link.
+    /// [`crate::dials`] says which side tries first.
     pub fn dial(&mut self, party: Party, address: impl Into<Address>) {
         let (now, address) = (self.now, address.into());
         let peer = self.peer_entry(party);
@@ -90,7 +93,7 @@ impl Net {
         }
         peer.state.dialled = Some(address);
         peer.backoff = Backoff::new();
-        if peer.state.link.is_none() && !matches!(peer.dial, Dial::Under(_)) {
+        if peer.state.link.is_none() {
             self.dial_at(party, now);
         }
     }
@@ -100,14 +103,11 @@ impl Net {
         let Some(peer) = self.peers.get_mut(&party) else {
             return;
         };
-        let under_way = match peer.dial {
-            Dial::Under(link) => Some(link),
-            Dial::Idle | Dial::At(_) | Dial::Yielding(_) | Dial::LookUp(_) => None,
-        };
+        let in_flight = peer.attempts.cancel();
         let up = peer.state.link;
         peer.state.dialled = None;
         peer.dial = Dial::Idle;
-        for link in [under_way, up].into_iter().flatten() {
+        for link in in_flight.into_iter().chain(up) {
             if self
                 .connection(link)
                 .is_some_and(|connection| !connection.accepted)
@@ -134,11 +134,12 @@ impl Net {
         }
     }
 
-    /// Ends our attempt, because `party` has a link. The attempt is not up at the peer either: the side
+    /// Ends our attempts, because `party` has a link. They are not up at the peer either: the side
     /// that dials is up first.
     pub(super) fn cancel_dial(&mut self, party: Party) {
-        let dial = std::mem::replace(&mut self.peer_entry(party).dial, Dial::Idle);
-        if let Dial::Under(attempt) = dial {
+        let peer = self.peer_entry(party);
+        peer.dial = Dial::Idle;
+        for attempt in peer.attempts.cancel() {
             self.drop_connection(attempt, LinkDown::ClosedHere);
             // The service would log that the peer has no link.
             self.downs.retain(|(link, ..)| *link != attempt);
@@ -161,7 +162,10 @@ impl Net {
             .collect();
         for (party, address) in due {
             match address {
-                Address::Socket(addr) => self.connect(party, addr),
+                _ if matches!(self.peer_entry(party).dial, Dial::NextAddress(_)) => {
+                    self.connect_next(party);
+                }
+                Address::Socket(addr) => self.begin_round(party, &[addr]),
                 Address::Name { .. } => self.look_up(party, &address),
             }
         }
@@ -194,10 +198,7 @@ impl Net {
                 continue;
             }
             match found.addresses {
-                Ok(addresses) => {
-                    let addr = addresses[peer.attempts % addresses.len()];
-                    self.connect(found.party, addr);
-                }
+                Ok(addresses) => self.begin_round(found.party, &addresses),
                 Err(error) => self.unresolved(found.party, error),
             }
         }
@@ -219,11 +220,32 @@ impl Net {
         self.failed(party, LinkId::NONE, words);
     }
 
+    pub(crate) fn begin_round(&mut self, party: Party, addresses: &[SocketAddr]) {
+        self.peer_entry(party).attempts.begin_round(addresses);
+        self.connect_next(party);
+    }
+
+    /// If all addresses have an attempt in flight, the first failure schedules the next round.
+    fn connect_next(&mut self, party: Party) {
+        let next_at = self.now + ATTEMPT_DELAY;
+        let peer = self.peer_entry(party);
+        peer.dial = Dial::Idle;
+        let Some(addr) = peer.attempts.next_address() else {
+            return;
+        };
+        if peer.attempts.has_untried() {
+            self.schedule(party, Dial::NextAddress(next_at));
+        }
+        self.connect(party, addr);
+        // This attempt may hang, and an address that has refused must not wait for its end.
+        let attempts = &self.peer_entry(party).attempts;
+        if !attempts.has_untried() && attempts.needs_retry() {
+            self.dial_again(party);
+        }
+    }
+
     fn connect(&mut self, party: Party, addr: SocketAddr) {
         self.counters.dialled += 1;
-        let peer = self.peer_entry(party);
-        peer.tried = Some(addr);
-        peer.attempts = peer.attempts.wrapping_add(1);
         let key = self.take_slot();
         match self.driver.connect(key, addr) {
             Ok(()) => {
@@ -237,16 +259,13 @@ impl Net {
                 );
                 let link = self.with_transport(link);
                 let link = self.enter(key, link, Phase::Connecting, false);
-                self.peer_entry(party).dial = Dial::Under(link);
+                self.peer_entry(party).attempts.started(link, addr);
             }
             Err(error) => {
                 self.free_slot(key.0);
-                self.peer_entry(party).dial = Dial::Idle;
-                self.failed(
-                    party,
-                    LinkId::NONE,
-                    format!("cannot connect to {addr}: {error}"),
-                );
+                let words = format!("cannot connect to {addr}: {error}");
+                let words = self.peer_entry(party).attempts.note_failure(addr, words);
+                self.failed(party, LinkId::NONE, words);
             }
         }
     }
@@ -270,7 +289,7 @@ impl Net {
     }
 
     /// Notes why `party` is not connected, and schedules the next dial.
-    pub(super) fn failed(&mut self, party: Party, link: LinkId, words: String) {
+    pub(super) fn failed(&mut self, party: Party, link: LinkId, mut words: String) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&party) else {
             // Only a node of the directory gets an entry. Anybody can claim to be a node.
@@ -285,8 +304,8 @@ impl Net {
             }
             (peer.state.link, peer.origin) = (None, None);
         }
-        if peer.dial == Dial::Under(link) {
-            peer.dial = Dial::Idle;
+        if let Some(addr) = peer.attempts.ended(link) {
+            words = peer.attempts.note_failure(addr, words);
         }
         if peer.state.link.is_none() {
             peer.state.last_error = Some(words);
@@ -298,20 +317,29 @@ impl Net {
         if let Some(peer) = self.peers.get_mut(&party)
             && peer.state.link.is_none()
             && peer.state.dialled.is_some()
-            && peer.dial == Dial::Idle
         {
-            let at = peer.backoff.next(self.now, &mut self.random);
-            self.dial_at(party, at);
+            match peer.dial {
+                Dial::Idle => {
+                    let at = peer.backoff.next(self.now, &mut self.random);
+                    self.dial_at(party, at);
+                }
+                Dial::NextAddress(_) => self.schedule(party, Dial::NextAddress(self.now)),
+                Dial::At(_) | Dial::Yielding(_) | Dial::LookUp(_) => {}
+            }
         }
     }
 
     pub(super) fn dial_at(&mut self, party: Party, at: Instant) {
+        self.schedule(party, Dial::At(at));
+    }
+
+    fn schedule(&mut self, party: Party, dial: Dial) {
         let peer = self.peer_entry(party);
         if peer.is_linked_elsewhere {
             return;
         }
-        peer.dial = Dial::At(at);
-        self.dial_next = Some(self.dial_next.map_or(at, |next| next.min(at)));
+        peer.dial = dial;
+        self.dial_next = [self.dial_next, dial.due_at()].into_iter().flatten().min();
     }
 
     pub(super) fn peer_entry(&mut self, party: Party) -> &mut Peer {
@@ -325,8 +353,7 @@ impl Net {
                 links_lost: 0,
                 messages_dropped: 0,
             },
-            tried: None,
-            attempts: 0,
+            attempts: Attempts::default(),
             replaced: None,
             origin: None,
             reached_at: None,

@@ -37,19 +37,28 @@ pub(super) struct ReceivedRun {
 /// Aligned as the kernel requires.
 #[derive(Clone, Copy)]
 #[repr(C, align(8))]
-struct Control([u64; CONTROL_WORDS]);
+pub(super) struct Control([u64; CONTROL_WORDS]);
 
-const NO_CONTROL: Control = Control([0; CONTROL_WORDS]);
+pub(super) const NO_CONTROL: Control = Control([0; CONTROL_WORDS]);
 
 /// Lets the kernel join received datagrams of equal size.
 pub(super) fn join_on_arrival(socket: impl AsFd) -> io::Result<()> {
+    switch_on(socket, libc::SOL_UDP, libc::UDP_GRO)
+}
+
+/// Sets a socket option that takes an int to 1.
+pub(super) fn switch_on(
+    socket: impl AsFd,
+    level: libc::c_int,
+    option: libc::c_int,
+) -> io::Result<()> {
     let on: libc::c_int = 1;
     // SAFETY: the option takes an int; pointer and length describe one that lives through the call.
     let outcome = unsafe {
         libc::setsockopt(
             socket.as_fd().as_raw_fd(),
-            libc::SOL_UDP,
-            libc::UDP_GRO,
+            level,
+            option,
             (&raw const on).cast(),
             length_of::<libc::c_int>(),
         )

@@ -5,23 +5,39 @@ use std::net::{SocketAddr, UdpSocket};
 
 use socket2::{Domain, SockRef, Socket, Type};
 
+use super::pktinfo::report_local_address;
+use crate::bind::bind;
+
 /// Requested size of the receive and the send buffer. The system may grant less.
 pub(super) const BUFFER_BYTES: usize = 4 << 20;
 
 pub(super) fn new_socket(family: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(family), Type::DGRAM, None)?;
-    socket.set_nonblocking(true)?;
-    socket.set_recv_buffer_size(BUFFER_BYTES)?;
-    socket.set_send_buffer_size(BUFFER_BYTES)?;
+    configure(&socket)?;
     Ok(socket)
 }
 
-/// A socket at the address `addr` of the listening socket, connected to `peer`.
+/// A listening socket, and the address that it got.
+pub(super) fn listen(addr: SocketAddr) -> io::Result<(UdpSocket, SocketAddr)> {
+    let socket = UdpSocket::from(bind(addr, Type::DGRAM, configure)?);
+    let addr = socket.local_addr()?;
+    report_local_address(&socket, addr)?;
+    Ok((socket, addr))
+}
+
+fn configure(socket: &Socket) -> io::Result<()> {
+    socket.set_nonblocking(true)?;
+    socket.set_recv_buffer_size(BUFFER_BYTES)?;
+    socket.set_send_buffer_size(BUFFER_BYTES)
+}
+
+/// A socket at `addr`, where the listening socket has received a datagram, connected to `peer`.
 pub(super) fn join(
     listening: &UdpSocket,
     addr: SocketAddr,
     peer: SocketAddr,
 ) -> io::Result<UdpSocket> {
+    let (addr, peer) = (unmapped(addr), unmapped(peer));
     let link = new_socket(addr)?;
     link.set_reuse_address(true)?;
     // The address may be shared only at this moment, so that another process gets an error there. A
@@ -34,6 +50,13 @@ pub(super) fn join(
     bound?;
     link.connect(&peer.into())?;
     Ok(link.into())
+}
+
+/// A listener with both families shows IPv4 addresses in the form of IPv6. Their links get plain IPv4
+/// sockets, which need no dual stack and take the options of IPv4.
+fn unmapped(mut addr: SocketAddr) -> SocketAddr {
+    addr.set_ip(addr.ip().to_canonical());
+    addr
 }
 
 /// Makes the loop pause only if our own resources are short. Any other error concerns the address

@@ -8,6 +8,7 @@ macro_rules! driver_test {
     };
 }
 
+mod addresses;
 mod common;
 mod crossing;
 mod hostile;

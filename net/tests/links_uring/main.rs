@@ -8,6 +8,8 @@ macro_rules! driver_test {
     };
 }
 
+#[path = "../links/addresses.rs"]
+mod addresses;
 #[path = "../links/common.rs"]
 mod common;
 #[path = "../links/crossing.rs"]

@@ -10,10 +10,12 @@ use hyper::Request;
 use hyper::client::conn::http1;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use twostep_engine::node::control::{self, ControlError};
 use twostep_engine::node::status::NodeStatus;
+use twostep_net::__private::first_to_answer;
 
 /// A status of 128 nodes is far shorter.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -48,7 +50,8 @@ impl Source {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let answer = runtime.block_on(async { timeout(patience, get_status(address)).await });
+        let answer =
+            runtime.block_on(async { timeout(patience, get_status(address, patience)).await });
         // A name server that hangs must not hold the end up.
         runtime.shutdown_background();
         let late = |_| Err(anyhow!("no answer within {} s", patience.as_secs()));
@@ -96,8 +99,17 @@ fn ask_stalled(source: &Source, answer: &mut Result<NodeStatus>, patience: Durat
     }
 }
 
-async fn get_status(address: &str) -> Result<String> {
-    let stream = TcpStream::connect(address).await?;
+async fn connect(address: &str, patience: Duration) -> Result<TcpStream> {
+    let addresses = lookup_host(address).await?.collect();
+    // The caller's time-out ends first, and says how long it was.
+    let connect = move |at| std::net::TcpStream::connect_timeout(&at, patience.saturating_mul(2));
+    let stream = spawn_blocking(move || first_to_answer(addresses, connect)).await??;
+    stream.set_nonblocking(true)?;
+    Ok(TcpStream::from_std(stream)?)
+}
+
+async fn get_status(address: &str, patience: Duration) -> Result<String> {
+    let stream = connect(address, patience).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let request = Request::get("/status").header(HOST, address);

@@ -18,6 +18,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
+use twostep_net::__private::listen_addresses;
 use twostep_net::Address;
 
 use super::inheritance::{Program, inherit};
@@ -258,12 +259,14 @@ impl Newcomer {
                 "cannot listen at {address}: {error}. Stop what uses this address, or set the option `listen` (config.toml, or `node --listen`) to another one of this machine"
             )
         };
-        let listen = options.listen.map_or_else(|| resolve(address), Ok);
+        let listen = options
+            .listen
+            .map_or_else(|| resolve(address), |one| Ok(vec![one]));
         let listen = listen.map_err(|error| cannot(&error))?;
-        port.take_if(|port| port.address != listen);
+        port.take_if(|port| port.addresses != listen);
         if port.is_none() {
             if let (None, Ok(own)) = (options.listen, address.parse()) {
-                warn_of_loopback(&own, listen);
+                warn_of_loopback(&own, &listen);
             }
             let opened = NewcomerPort::open(listen, cluster, identity);
             *port = Some(opened.map_err(|error| cannot(&error))?);
@@ -309,8 +312,11 @@ impl Newcomer {
     }
 }
 
-fn resolve(address: &str) -> io::Result<SocketAddr> {
+/// Sorted, because a name server may give the same addresses in another order each time.
+fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let address: Result<Address, _> = address.parse();
     let address = address.map_err(|error| io::Error::other(format!("{error}")))?;
-    Ok(address.resolve()?[0])
+    let mut found = listen_addresses(&address)?;
+    found.sort();
+    Ok(found)
 }

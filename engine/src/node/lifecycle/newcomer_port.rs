@@ -18,9 +18,9 @@ use crate::node::observe::public_pages::PublicPages;
 use crate::node::setup::cluster::ClusterFile;
 use crate::types::Party;
 
-/// Dropping it frees the address.
+/// Dropping it frees the addresses.
 pub(crate) struct NewcomerPort {
-    pub address: SocketAddr,
+    pub addresses: Vec<SocketAddr>,
     keys: PublicIdentity,
     shared: Shared,
     waker: WakeUp,
@@ -35,7 +35,7 @@ struct Shared {
 
 impl NewcomerPort {
     pub fn open(
-        address: SocketAddr,
+        addresses: Vec<SocketAddr>,
         cluster: &ClusterFile,
         identity: &Arc<Identity>,
     ) -> Result<NewcomerPort, NetError> {
@@ -50,10 +50,17 @@ impl NewcomerPort {
         let (keys, shared) = (identity.public(), Shared::default());
         shared.show(keys, None);
         let (mut service, (report, listens)) = (shared.clone(), mpsc::channel());
+        let wanted = addresses.clone();
+        let listen = move |mut reactor: Reactor| {
+            for address in wanted {
+                reactor.listen(address)?;
+            }
+            Ok(reactor)
+        };
         let serve = move || {
             let me = Party::Client(keys.client_id());
             let opened = Reactor::new(config, scope, identity, me, service.clone());
-            match opened.and_then(|mut reactor| reactor.listen(address).map(|_| reactor)) {
+            match opened.and_then(listen) {
                 Ok(mut reactor) => {
                     drop(report.send(Ok(reactor.waker())));
                     if let Err(error) = reactor.run(&mut service) {
@@ -68,7 +75,7 @@ impl NewcomerPort {
         Ok(NewcomerPort {
             waker: listens.recv().expect("the thread reports once")?,
             thread: Some(thread),
-            address,
+            addresses,
             keys,
             shared,
         })

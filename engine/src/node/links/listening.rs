@@ -1,10 +1,11 @@
-//! The links of a node: one event loop for each lane, all listening at the node's address.
+//! The links of a node: one event loop for each lane, all listening at the node's addresses.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tracing::info;
 use twostep_crypto::PublicIdentity;
 use twostep_net::__private::set_boot;
 use twostep_net::{ClockOffset, Directory, NetError, Reactor, free_address};
@@ -22,8 +23,7 @@ use crate::types::Party;
 /// after the process has ended.
 const ADDRESS_FREE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Makes the event loops, listens, and dials all other nodes.
-#[expect(clippy::disallowed_methods, reason = "it waits for a real socket")]
+/// Makes the event loops, listens, and dials all other nodes. Returns the first address in use.
 pub(crate) fn open(
     config: &NodeConfig,
     directory: &Arc<LinkDirectory>,
@@ -32,10 +32,10 @@ pub(crate) fn open(
 ) -> Result<(Vec<Reactor>, SocketAddr), NodeError> {
     let (node, cluster, identity) = (config.node, &config.cluster, &config.identity);
     let wanted = match options.listen {
-        Some(listen) => listen,
+        Some(listen) => vec![listen],
         None => {
-            let found = cluster.listen_address(node)?;
-            warn_of_loopback(&cluster.addresses[usize::from(node.0)], found);
+            let found = cluster.listen_addresses(node)?;
+            warn_of_loopback(&cluster.addresses[usize::from(node.0)], &found);
             found
         }
     };
@@ -64,15 +64,11 @@ pub(crate) fn open(
         }
         reactors.push(reactor);
     }
-    let until = Instant::now() + ADDRESS_FREE_WITHIN;
-    let address = loop {
-        match listen(&mut reactors, wanted) {
-            Err(NetError::AddressInUse(_)) if Instant::now() < until => {
-                thread::sleep(Duration::from_millis(20));
-            }
-            done => break done?,
-        }
-    };
+    let address = listen_once_free(&mut reactors, wanted[0])?;
+    for further in &wanted[1..] {
+        listen_once_free(&mut reactors, *further)?;
+        info!("listening at {further}, besides {address}");
+    }
     for (peer, address) in cluster.nodes() {
         if peer != node {
             let lane = usize::from(peer.0) % reactors.len();
@@ -80,6 +76,19 @@ pub(crate) fn open(
         }
     }
     Ok((reactors, address))
+}
+
+#[expect(clippy::disallowed_methods, reason = "it waits for a real socket")]
+fn listen_once_free(reactors: &mut [Reactor], wanted: SocketAddr) -> Result<SocketAddr, NetError> {
+    let until = Instant::now() + ADDRESS_FREE_WITHIN;
+    loop {
+        match listen(reactors, wanted) {
+            Err(NetError::AddressInUse(_)) if Instant::now() < until => {
+                thread::sleep(Duration::from_millis(20));
+            }
+            done => return done,
+        }
+    }
 }
 
 /// Listens at one address with every loop. Several loops share it.

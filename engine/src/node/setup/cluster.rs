@@ -35,6 +35,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use twostep_crypto::PublicIdentity;
+use twostep_net::__private::listen_addresses;
 use twostep_net::{Address, Carrier, Transport};
 use twostep_protocol::__private::{Ancestry, Rule};
 
@@ -343,13 +344,18 @@ impl ClusterFile {
         nodes.iter().map(address).collect()
     }
 
-    /// Where a node listens: its own address, resolved now.
+    /// The first address at which a node listens: its own address, resolved now.
     pub fn listen_address(&self, node: NodeId) -> Result<SocketAddr, FileError> {
+        Ok(self.listen_addresses(node)?[0])
+    }
+
+    /// All addresses at which a node listens, at least one.
+    pub(crate) fn listen_addresses(&self, node: NodeId) -> Result<Vec<SocketAddr>, FileError> {
         let wrong = |what: String| FileError::whole(&self.path, format!("node {node}: {what}"));
         let address = self.addresses.get(usize::from(node.0));
         let address = address.ok_or_else(|| wrong("the cluster has no such node".to_owned()))?;
-        match address.resolve() {
-            Ok(found) => Ok(found[0]),
+        match listen_addresses(address) {
+            Ok(found) => Ok(found),
             Err(error) => Err(wrong(format!(
                 "cannot resolve {address} to listen there: {error}; set the option `listen` (config.toml, or `node --listen`) to an address of this machine, \
                  such as 0.0.0.0:{}",

@@ -1,6 +1,6 @@
 //! A node as a client of its own cluster.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -59,10 +59,11 @@ impl OwnClient {
     }
 }
 
+/// Both wildcards serve IPv4, and a machine may lack `::1`.
 fn local(ip: IpAddr) -> IpAddr {
-    match ip {
-        _ if !ip.is_unspecified() => ip,
-        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    if ip.is_unspecified() {
+        Ipv4Addr::LOCALHOST.into()
+    } else {
+        ip
     }
 }

@@ -6,6 +6,7 @@ use std::{io, slice};
 
 use thiserror::Error;
 use twostep_crypto::Identity;
+use twostep_net::__private::race;
 use twostep_net::{Address, Transport};
 
 use super::client_folder::{ClientFolder, ClientFolderError};
@@ -98,8 +99,10 @@ impl RemoteCluster {
 
 /// Only the cluster file says which transport a node uses, so this tries both.
 fn fetch_file(address: &Address) -> io::Result<ClusterFile> {
-    let read = |transport| read_page(address, transport, CLUSTER_FILE_PAGE, &[]);
-    let page = read(Transport::Tcp).or_else(|error| read(Transport::Udp).map_err(|_| error))?;
+    let address = address.clone();
+    let read = move |transport| read_page(&address, transport, CLUSTER_FILE_PAGE, &[]);
+    let page = race(vec![Transport::Tcp, Transport::Udp], read);
+    let page = page.map_err(|mut errors| errors.swap_remove(0))?;
     ClusterFile::parse(
         Path::new("its cluster file"),
         &String::from_utf8_lossy(&page),

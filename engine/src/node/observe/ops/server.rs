@@ -13,11 +13,14 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use twostep_net::__private::tcp_listener;
 
 use crate::node::observe::control::OPS_CONNECTIONS_MAX;
 
 /// A connection serves one request, within this time.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// Most connections that wait to be accepted.
+const BACKLOG: i32 = 128;
 
 /// Serves `routes` until the process ends. Returns the address.
 pub fn start(address: SocketAddr, routes: Router) -> Result<SocketAddr> {
@@ -26,7 +29,7 @@ pub fn start(address: SocketAddr, routes: Router) -> Result<SocketAddr> {
         .thread_name("ops")
         .build()?;
     let listener = runtime
-        .block_on(TcpListener::bind(address))
+        .block_on(async { TcpListener::from_std(tcp_listener(address, BACKLOG)?) })
         .with_context(|| {
             format!("cannot serve HTTP at {address}; expected a free port of this machine")
         })?;
