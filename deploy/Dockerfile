@@ -3,6 +3,6 @@ FROM debian:stable-slim
 COPY twostep /usr/local/bin/twostep
 USER 27100:27100
 ENV TWOSTEP_LANES=auto
-EXPOSE 27100 27200
+EXPOSE 27100 27100/udp 27200
 ENTRYPOINT ["twostep"]
-CMD ["node", "--config", "/var/lib/twostep/node/config.toml", "--listen", "0.0.0.0:27100", "--ops", "0.0.0.0:27200"]
+CMD ["node", "--config", "/var/lib/twostep/node/config.toml", "--listen", "[::]:27100", "--ops", "[::]:27200"]

@@ -4,6 +4,7 @@ kind: Service
 metadata:
   name: twostep-gateway
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: twostep-gateway}
   ports:
     - {name: http, port: 26657}
@@ -69,7 +70,7 @@ spec:
       containers:
         - name: gateway
           image: *image
-          command: [twostep, gateway, --cluster, /client, --http, "0.0.0.0:26657", --http-token-file, /token/token]
+          command: [twostep, gateway, --cluster, /client, --http, "[::]:26657", --http-token-file, /token/token]
           volumeMounts:
             - {name: client, mountPath: /client}
             - {name: secret, mountPath: /secret}

@@ -5,6 +5,7 @@ metadata:
   name: twostep
 spec:
   clusterIP: None
+  ipFamilyPolicy: PreferDualStack
   # Nodes must find each other before any of them can be ready.
   publishNotReadyAddresses: true
   selector: {app: twostep}
@@ -21,7 +22,7 @@ spec:
   podSelector:
     matchLabels: {app: twostep}
   ingress:
-    - ports: [{port: links}]
+    - ports: [{port: links}, {port: 27100, protocol: UDP}]
     - ports: [{port: ops}]
       from:
         - namespaceSelector:
