@@ -3,8 +3,11 @@
 //! Each fault gets a new cluster. Its nodes must have exactly the links that the fault allows, and must keep
 //! them. The load must get all its answers. The speed is printed, and not judged.
 
+mod addressing;
+
 use std::fs;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
@@ -14,6 +17,7 @@ use clap::ValueEnum;
 use twostep_bench::__private::{Process, log_to, run_node};
 use twostep_tests::test_network::{Links, TestNetwork};
 
+use self::addressing::{Addressing, HostAddress, Listen, use_names, write_hosts};
 use crate::system::{Result, System};
 use crate::twostep::{PORT, Twostep};
 
@@ -35,6 +39,26 @@ pub enum Kind {
     Firewall,
     /// The name of a node leads to an unused address for 30 s
     OldAddress,
+    /// Each name has an IPv4 and an IPv6 address, and loads know only one of them
+    TwoFamilies,
+    /// The nodes listen at 0.0.0.0, and each name leads to a second address of its host
+    SecondAddress,
+    /// The nodes listen at `[::]` with `bindv6only` set, and each name has second addresses of both families
+    DualStack,
+    /// Packets to the first addresses of each name vanish
+    DeadAddress,
+}
+
+impl Kind {
+    fn addressing(self) -> Addressing {
+        match self {
+            Kind::TwoFamilies => Addressing::TWO_FAMILIES,
+            Kind::SecondAddress => Addressing::SECOND_ADDRESS,
+            Kind::DualStack => Addressing::DUAL_STACK,
+            Kind::DeadAddress => Addressing::DEAD_ADDRESSES,
+            _ => Addressing::PLAIN,
+        }
+    }
 }
 
 /// The hosts have the numbers of their nodes. The last one has the load.
@@ -53,6 +77,10 @@ impl Fault {
             Kind::OneWay => from != to,
             Kind::Firewall => from != to && from.max(to) < nodes,
             Kind::OldAddress => from == to && to < nodes,
+            // These concern all nodes at once.
+            Kind::TwoFamilies | Kind::SecondAddress | Kind::DualStack | Kind::DeadAddress => {
+                (from, to) == (0, 0)
+            }
         });
         pairs.map(move |(from, to)| Fault { kind, from, to })
     }
@@ -66,12 +94,12 @@ impl Fault {
             }
             Kind::OneWay => links.block(from, to, None),
             Kind::Firewall => links.block(from, to, Some(PORT)),
-            Kind::OldAddress => {}
+            _ => {}
         }
     }
 
     fn allows_link(self, one: usize, other: usize) -> bool {
-        matches!(self.kind, Kind::Firewall | Kind::OldAddress)
+        !matches!(self.kind, Kind::Missing | Kind::OneWay)
             || ![(one, other), (other, one)].contains(&(self.from, self.to))
     }
 
@@ -88,6 +116,10 @@ impl Fault {
             Kind::OneWay => format!("no packet from {from} to {to}"),
             Kind::Firewall => format!("{from} cannot dial {to}"),
             Kind::OldAddress => format!("the name of {to} leads to an old address"),
+            Kind::TwoFamilies => "names with both families".to_owned(),
+            Kind::SecondAddress => "second addresses behind 0.0.0.0".to_owned(),
+            Kind::DualStack => "second addresses of both families behind [::]".to_owned(),
+            Kind::DeadAddress => "names with dead addresses".to_owned(),
         }
     }
 }
@@ -126,11 +158,14 @@ impl Trials<'_> {
         let nodes = self.twostep.create(folder)?;
         use_names(folder, nodes)?;
         let moved = (fault.kind == Kind::OldAddress).then_some(fault.to);
-        write_hosts(folder, nodes, moved)?;
+        let addressing = fault.kind.addressing();
+        write_hosts(folder, nodes, addressing.names, moved)?;
         let mut links = (self.links)(nodes);
         fault.apply(&mut links);
         let (network, began) = (TestNetwork::start(links)?, Instant::now());
-        let started = (0..nodes).map(|node| self.start_node(&network, folder, node));
+        addressing.apply(&network, nodes + 1)?;
+        let started =
+            (0..nodes).map(|node| self.start_node(&network, folder, node, addressing.listen));
         let _running = started.collect::<Result<Vec<_>>>()?;
 
         // Links that crossed have settled once two looks agree.
@@ -148,9 +183,27 @@ impl Trials<'_> {
         if lost != Some(self.links_lost(fault, folder, nodes)?) {
             return Err(format!("a link ended under load; {line}").into());
         }
+        if addressing != Addressing::PLAIN {
+            self.check_doctor(&network, folder, true)?;
+        }
+        for address in addressing.lone {
+            write_hosts(folder, nodes, &[*address], None)?;
+            let loaded = self.load(&network, folder, nodes);
+            loaded.map_err(|why| format!("a load that knows only {address:?}: {why}"))?;
+        }
+        if addressing.listen == Listen::ByName {
+            // The name gets an address after the start.
+            write_hosts(
+                folder,
+                nodes,
+                &[HostAddress::V4, HostAddress::SecondV4],
+                None,
+            )?;
+            self.check_doctor(&network, folder, false)?;
+        }
         if moved.is_some() {
             thread::sleep(OLD_ADDRESS_FOR.saturating_sub(began.elapsed()));
-            write_hosts(folder, nodes, None)?;
+            write_hosts(folder, nodes, addressing.names, None)?;
             self.load(&network, folder, nodes)?;
             self.links_lost(fault, folder, nodes)?;
         }
@@ -166,6 +219,18 @@ impl Trials<'_> {
             return Err(line.into());
         }
         Ok(line)
+    }
+
+    /// `doctor` on node 0 must reach all peers, and tell whether the node serves its whole name.
+    fn check_doctor(&self, network: &TestNetwork, folder: &Path, serves: bool) -> Result<()> {
+        let mut doctor = self.program(network, folder, 0);
+        doctor.args(["doctor", "--dir"]).arg(folder.join("node-0"));
+        let said = String::from_utf8(doctor.output()?.stdout)?;
+        let reaches_all = said.contains(" answers in ") && !said.contains("FAIL  node");
+        if !reaches_all || said.contains(" own name ") == serves {
+            return Err(format!("doctor says:\n{said}").into());
+        }
+        Ok(())
     }
 
     /// How many links between nodes have ended so far. Fails unless just the expected ones are up.
@@ -191,13 +256,20 @@ impl Trials<'_> {
         Ok(lost)
     }
 
-    fn start_node(&self, network: &TestNetwork, folder: &Path, node: usize) -> Result<Process> {
+    fn start_node(
+        &self,
+        network: &TestNetwork,
+        folder: &Path,
+        node: usize,
+        listen: Listen,
+    ) -> Result<Process> {
         let (mut command, own) = (
             self.program(network, folder, node),
             folder.join(format!("node-{node}")),
         );
         run_node(&mut command, &own);
-        command.arg(format!("--listen={}:{PORT}", TestNetwork::address(node)));
+        let listen = listen.ip(node).map(|ip| SocketAddr::new(ip, PORT));
+        command.args(listen.map(|at| format!("--listen={at}")));
         command.args(self.twostep.is_in_memory().then_some("--first-start"));
         log_to(&mut command, &own.join("log"))?;
         Ok(Process::spawn(command.stdin(Stdio::null()))?)
@@ -211,33 +283,4 @@ impl Trials<'_> {
         command.arg(folder.join("hosts")).arg(&self.twostep.twostep);
         command
     }
-}
-
-fn name(node: usize) -> String {
-    format!("node-{node}.test")
-}
-
-/// Replaces the addresses in all cluster files.
-fn use_names(folder: &Path, nodes: usize) -> Result<()> {
-    for member in fs::read_dir(folder)? {
-        let file = member?.path().join("cluster.toml");
-        let text = (0..nodes).fold(fs::read_to_string(&file)?, |text, node| {
-            text.replace(
-                &format!("{}:", TestNetwork::address(node)),
-                &format!("{}:", name(node)),
-            )
-        });
-        fs::write(file, text)?;
-    }
-    Ok(())
-}
-
-/// The name of the node that has `moved` leads to an address behind that of the last host.
-fn write_hosts(folder: &Path, nodes: usize, moved: Option<usize>) -> Result<()> {
-    let mut file = fs::File::create(folder.join("hosts"))?;
-    for node in 0..nodes {
-        let host = if moved == Some(node) { nodes + 1 } else { node };
-        writeln!(file, "{} {}", TestNetwork::address(host), name(node))?;
-    }
-    Ok(())
 }
