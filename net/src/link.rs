@@ -21,6 +21,7 @@
 mod datagram_handshake;
 mod datagrams;
 mod handshake;
+mod size_probe;
 #[cfg(test)]
 mod test_end;
 

@@ -69,7 +69,7 @@ pub enum PacketKind {
     Data = 0,
     /// Who dials whom, and the nonces of the link key.
     Hello = 1,
-    /// Shows that the sender has the link key.
+    /// Shows that the sender has the link key. With a body, it probes the size of datagrams.
     Proof = 2,
     /// Says why the sender closes the connection.
     Refuse = 3,

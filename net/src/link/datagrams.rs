@@ -4,6 +4,7 @@
 //!   down; only a newer proved link replaces an older one.
 //! * The receiver requests missing fragments of large messages, and the sender retransmits them
 //!   (`retransmission`).
+//! * A link sends smaller datagrams while its path drops large ones (`link/size_probe.rs`).
 //! * A Close ends the link. A link is also down after a long silence, so a quiet side sends Credits
 //!   (`net/datagrams.rs` has the times).
 
@@ -11,12 +12,14 @@ use std::time::Instant;
 
 use super::datagram_handshake::DatagramHandshake;
 use super::handshake::push_plain_refusal;
+use super::size_probe::{LARGE_ARRIVED, PROBE, SMALL_ARRIVED, SizeProbe};
 use super::{Link, State, Step};
 use crate::flow::Flow;
 use crate::fragments::Fragments;
 use crate::hello::{Local, echo_of};
 use crate::packet::{
-    CONTROL_COUNTERS, FRAGMENT_BYTES_MIN, Header, PacketKind, frames, split, wire_u32,
+    CONTROL_COUNTERS, FRAGMENT_BYTES_MIN, Header, PACKET_BYTES_MIN, PacketKind, frames, split,
+    wire_u32,
 };
 use crate::refusal::{LinkError, read_refusal};
 use crate::retransmission::{self, MissingRange, RETRANSMIT_BYTES_MAX, SentMessages};
@@ -31,6 +34,7 @@ pub(super) struct Datagrams {
     sent: SentMessages,
     /// The ranges of the next request. Kept to avoid allocation.
     missing: Vec<MissingRange>,
+    size_probe: SizeProbe,
 }
 
 impl Datagrams {
@@ -56,6 +60,7 @@ impl Link {
             handshake,
             sent: SentMessages::default(),
             missing: Vec::new(),
+            size_probe: SizeProbe::default(),
         }));
         self.retransmit_hello();
         self
@@ -103,6 +108,27 @@ impl Link {
         true
     }
 
+    /// Queues a small and a large probe if they are due. Returns whether they are.
+    pub fn probe_size(&mut self, now: Instant) -> bool {
+        let (State::Up(session), Some(datagrams)) = (&mut self.state, &mut self.datagrams) else {
+            return false;
+        };
+        let length = self.limits.packet_bytes_max;
+        let is_due = length > PACKET_BYTES_MIN && datagrams.size_probe.take_due(now);
+        if is_due {
+            let (sealer, out) = (&mut session.sealer, &mut datagrams.control);
+            sealer.push_control(out, PacketKind::Proof, &[PROBE]);
+            sealer.push_padded(out, PacketKind::Proof, &[PROBE], length);
+        }
+        is_due
+    }
+
+    /// Whether the path has turned out to drop large datagrams. True at most once.
+    pub fn take_narrow_report(&mut self) -> bool {
+        let datagrams = self.datagrams.as_mut();
+        datagrams.is_some_and(|datagrams| datagrams.size_probe.take_report())
+    }
+
     pub fn control(&self) -> &[u8] {
         self.datagrams
             .as_ref()
@@ -135,6 +161,7 @@ impl Link {
     pub fn sent_within_credit(&mut self, count: usize) {
         if let Some(datagrams) = &mut self.datagrams {
             datagrams.flow.sent(&self.outbox.unsent()[..count]);
+            datagrams.size_probe.on_sent(count);
         }
         self.outbox.sent(count);
     }
@@ -217,8 +244,10 @@ impl Link {
                 }
                 Ok(Step::Done(length))
             }
-            // The dialler's proof arrived after later packets.
-            Some(PacketKind::Proof) => Ok(Step::Done(length)),
+            Some(PacketKind::Proof) => {
+                self.on_probe_packet(body);
+                Ok(Step::Done(length))
+            }
             Some(PacketKind::Refuse) => {
                 self.end();
                 Ok(Step::RefusedUs(read_refusal(body, true)))
@@ -235,6 +264,28 @@ impl Link {
                 | PacketKind::Page,
             )
             | None => Err(LinkError::unexpected("data", header.kind)),
+        }
+    }
+
+    /// Handles the body of a Proof on a link that is up.
+    fn on_probe_packet(&mut self, body: &[u8]) {
+        let (State::Up(session), Some(datagrams)) = (&mut self.state, &mut self.datagrams) else {
+            return;
+        };
+        match body {
+            [PROBE] => self.push_control(PacketKind::Proof, &[SMALL_ARRIVED]),
+            [PROBE, ..] => self.push_control(PacketKind::Proof, &[LARGE_ARRIVED]),
+            [answer @ (SMALL_ARRIVED | LARGE_ARRIVED)] => {
+                datagrams.size_probe.on_answer(*answer == LARGE_ARRIVED);
+                let bytes = if datagrams.size_probe.is_narrow() {
+                    PACKET_BYTES_MIN
+                } else {
+                    self.limits.packet_bytes_max
+                };
+                session.sealer.limit_packets(&mut self.outbox.bytes, bytes);
+            }
+            // The dialler's proof arrived after later packets.
+            _ => {}
         }
     }
 

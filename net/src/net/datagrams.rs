@@ -14,7 +14,7 @@ use super::table::{Connection, Liveness, Phase};
 use crate::driver::{Driver, Key};
 use crate::fault::{Direction, Faults};
 use crate::link::{Link, LinkId, UnverifiedRefusal};
-use crate::packet::split;
+use crate::packet::{PACKET_BYTES_MIN, split};
 use crate::refusal::LinkDown;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -66,21 +66,23 @@ impl Net {
             let Some((link, connection)) = self.link_in_slot(index) else {
                 continue;
             };
-            let mut credit_timed_out = false;
+            let (mut credit_timed_out, mut has_probed) = (false, false);
             let action = match connection.phase {
-                Phase::Up(_) => {
+                Phase::Up(party) => {
                     credit_timed_out = connection.credit_timed_out(now);
+                    has_probed = connection.probe_size(party, now);
                     connection.check_liveness(now)
                 }
                 Phase::Handshake => connection.retransmit_handshake(now),
                 Phase::Connecting | Phase::Lingering => LinkAction::Nothing,
             };
-            waiting |= connection.liveness.credit_wait_since.is_some()
+            waiting |= has_probed
+                || connection.liveness.credit_wait_since.is_some()
                 || connection.liveness.unreachable_since.is_some()
                 || matches!(connection.phase, Phase::Connecting | Phase::Handshake);
             self.counters.credit_timeouts += u64::from(credit_timed_out);
             match action {
-                LinkAction::Nothing if !credit_timed_out => {}
+                LinkAction::Nothing if !credit_timed_out && !has_probed => {}
                 LinkAction::Nothing | LinkAction::Flush => self.mark_dirty(link),
                 LinkAction::Down(error) => self.drop_connection(link, LinkDown::Io(error)),
                 LinkAction::Believe(UnverifiedRefusal::ByUs(error)) => self.refuse(link, &error),
@@ -257,6 +259,17 @@ impl Connection {
             return LinkAction::Flush;
         }
         LinkAction::Nothing
+    }
+
+    /// Queues probes of the path if they are due, and returns whether they are.
+    fn probe_size(&mut self, party: Party, now: Instant) -> bool {
+        // Clients are many, so a node does not log their paths.
+        if self.link.take_narrow_report() && party.node().is_some() {
+            tracing::warn!(
+                "the path to {party} drops large packets, so its link now sends datagrams of at most {PACKET_BYTES_MIN} bytes; to avoid the pause before that, set mtu = {PACKET_BYTES_MIN} in all cluster files"
+            );
+        }
+        self.link.probe_size(now)
     }
 
     /// Retransmits our Hello, or accepts a refusal that no proof has contradicted in time.

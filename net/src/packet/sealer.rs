@@ -47,6 +47,14 @@ impl Sealer {
         self.cipher = Some(cipher);
     }
 
+    /// Seals the open packet, and limits the length of further ones.
+    pub(crate) fn limit_packets(&mut self, out: &mut Vec<u8>, packet_bytes_max: usize) {
+        if packet_bytes_max != self.limits.packet_bytes_max {
+            self.seal(out);
+            self.limits.packet_bytes_max = packet_bytes_max;
+        }
+    }
+
     /// Appends one message, given in parts. The tag does not cover the `gaps`, which ascend within
     /// the joined parts. Panics if the message exceeds `message_bytes_max`.
     pub fn push(&mut self, out: &mut Vec<u8>, parts: &[&[u8]], gaps: &[Range<usize>]) {
@@ -172,6 +180,22 @@ impl Sealer {
     pub fn push_control(&mut self, out: &mut Vec<u8>, kind: PacketKind, body: &[u8]) {
         self.control += 1;
         self.append_packet(out, kind, self.control, body);
+    }
+
+    /// As [`push_control`](Self::push_control), with zeros behind `body` up to a packet of `length`
+    /// bytes.
+    pub(crate) fn push_padded(
+        &mut self,
+        out: &mut Vec<u8>,
+        kind: PacketKind,
+        body: &[u8],
+        length: usize,
+    ) {
+        let start = out.len();
+        out.resize(start + length, 0);
+        out[start + HEADER_BYTES..][..body.len()].copy_from_slice(body);
+        self.control += 1;
+        self.seal_packet(kind, self.control, &mut out[start..]);
     }
 
     /// Proves with a Hello that we have the key. Its context differs from any packet header, so the
