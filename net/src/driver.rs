@@ -81,6 +81,18 @@ pub trait Driver: Send {
     /// Starts to connect. A `writable` event reports the end of the attempt.
     fn connect(&mut self, key: Key, addr: SocketAddr) -> io::Result<()>;
 
+    /// As [`connect`](Self::connect), with TCP segments of at most this many bytes in both
+    /// directions. Drivers without segments ignore the limit.
+    fn connect_with_segments(
+        &mut self,
+        key: Key,
+        addr: SocketAddr,
+        bytes_max: u16,
+    ) -> io::Result<()> {
+        let _ = bytes_max;
+        self.connect(key, addr)
+    }
+
     fn connected(&mut self, key: Key) -> io::Result<bool>;
 
     /// Reads bytes; zero bytes mean the end of the stream. `WouldBlock` if nothing is there.

@@ -86,6 +86,21 @@ impl Driver for MioDriver {
         self.add_stream(key, stream)
     }
 
+    fn connect_with_segments(
+        &mut self,
+        key: Key,
+        addr: SocketAddr,
+        bytes_max: u16,
+    ) -> io::Result<()> {
+        let socket = tcp::segments::socket(addr, Some(bytes_max))?;
+        socket.set_nonblocking(true)?;
+        tcp::configure(&socket)?;
+        match socket.connect(&addr.into()) {
+            Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => Err(error),
+            _ => self.add_stream(key, TcpStream::from_std(socket.into())),
+        }
+    }
+
     fn connected(&mut self, key: Key) -> io::Result<bool> {
         let stream = self.stream(key)?;
         if let Some(error) = stream.take_error()? {

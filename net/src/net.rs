@@ -7,6 +7,7 @@ mod datagrams;
 mod lifecycle;
 pub(crate) mod origin;
 mod peers;
+mod stalls;
 mod table;
 mod transfer;
 
@@ -60,7 +61,9 @@ pub struct Net {
     accept_again: Option<Instant>,
     /// The links that are not read until a time.
     paused: BTreeSet<(Instant, LinkId)>,
-    /// When to check links of datagrams.
+    /// When a stream to each of these peers has last stalled.
+    stalled_at: BTreeMap<Party, Instant>,
+    /// When to check links of datagrams, or the streams that may stall.
     check_next: Option<Instant>,
     request_missing_next: Option<Instant>,
     dial_next: Option<Instant>,
@@ -114,6 +117,7 @@ impl Net {
             lingering: VecDeque::new(),
             accept_again: None,
             paused: BTreeSet::new(),
+            stalled_at: BTreeMap::new(),
             check_next: None,
             request_missing_next: None,
             dial_next: None,
@@ -367,7 +371,11 @@ impl Net {
             self.dial_due();
         }
         if self.check_next.is_some_and(|at| at <= now) {
-            self.check_links();
+            if self.datagrams {
+                self.check_links();
+            } else {
+                self.reset_stalled_streams();
+            }
         }
         if self.request_missing_next.is_some_and(|at| at <= now) {
             self.request_missing_fragments();

@@ -1,6 +1,7 @@
 //! Socket options of TCP, and when to dial again.
 
 pub(crate) mod bbr;
+pub(crate) mod segments;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};

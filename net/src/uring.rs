@@ -287,15 +287,16 @@ impl Driver for UringDriver {
     }
 
     fn connect(&mut self, key: Key, addr: SocketAddr) -> io::Result<()> {
-        let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
-        tcp::configure(&socket)?;
-        let addr = Box::new(SockAddr::from(addr));
-        let index = self.put(key, socket.into(), SocketRole::Stream(Stream::default()));
-        let slot = &mut self.slots[index as usize];
-        let entry = slot.connect_entry(index, &addr);
-        slot.stream()?.connecting = Connecting::To(addr);
-        self.push(index, entry);
-        Ok(())
+        self.start_connect(key, addr, None)
+    }
+
+    fn connect_with_segments(
+        &mut self,
+        key: Key,
+        addr: SocketAddr,
+        bytes_max: u16,
+    ) -> io::Result<()> {
+        self.start_connect(key, addr, Some(bytes_max))
     }
 
     fn connected(&mut self, key: Key) -> io::Result<bool> {

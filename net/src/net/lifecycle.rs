@@ -322,6 +322,7 @@ impl Net {
             Phase::Connecting | Phase::Handshake => self.half_open -= 1,
             Phase::Up(up) => {
                 self.counters.links_down += 1;
+                self.note_stall(link, up, &why);
                 if let Some(peer) = self.peers.get_mut(&up) {
                     peer.state.links_lost += 1;
                 }

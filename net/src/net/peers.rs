@@ -225,7 +225,7 @@ impl Net {
         peer.tried = Some(addr);
         peer.attempts = peer.attempts.wrapping_add(1);
         let key = self.take_slot();
-        match self.driver.connect(key, addr) {
+        match self.connect_to(party, key, addr) {
             Ok(()) => {
                 let nonce = self.nonce();
                 let link = Link::dial(

@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     pub read_closed: bool,
     pub(super) liveness: Liveness,
     pub(super) bbr_restarts: Restarts,
+    /// Whether a stream may have large segments in flight.
+    pub(super) may_stall: bool,
 }
 
 impl Connection {
@@ -67,7 +69,7 @@ pub(super) enum Phase {
     Lingering,
 }
 
-/// What a link of datagrams needs for its time-outs.
+/// What a link of datagrams needs for its time-outs. A stream keeps only `received_at`.
 #[derive(Clone, Copy)]
 pub(crate) struct Liveness {
     pub received_at: Instant,
@@ -153,6 +155,7 @@ impl Net {
             writable: phase != Phase::Connecting,
             dirty: false,
             bbr_restarts: Restarts::new(self.now),
+            may_stall: false,
             ready: false,
             read_closed: false,
             liveness: Liveness::new(self.now),

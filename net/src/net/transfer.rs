@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use arrayvec::ArrayVec;
 
-use super::Net;
 use super::table::Phase;
+use super::{Net, stalls};
 use crate::driver::{Driver, FileWrite, Key};
 use crate::link::{Link, LinkId};
 use crate::refusal::LinkDown;
+use crate::tcp::segments::SMALL_SEGMENT_BYTES;
 
 /// Most parts of one write. A full packet has two.
 const PARTS_MAX: usize = 64;
@@ -44,6 +45,9 @@ impl Net {
             _ => self.driver.read_both(key, payload, scratch)?,
         };
         connection.link.payload_filled(count.min(room));
+        if !self.datagrams {
+            connection.liveness.received_at = self.now;
+        }
         self.counters.bytes_in += count as u64;
         Ok(count)
     }
@@ -62,6 +66,11 @@ impl Net {
         }
         let (restarts, driver) = (&mut connection.bbr_restarts, &mut self.driver);
         restarts.tend(self.now, || driver.tcp_socket(Key(index)));
+        if !connection.may_stall && connection.link.queued_bytes() > SMALL_SEGMENT_BYTES.into() {
+            connection.may_stall = true;
+            self.check_next
+                .get_or_insert(self.now + stalls::CHECK_EVERY);
+        }
         let bytes_out = &mut self.counters.bytes_out;
         let outcome = write(&mut **driver, Key(index), &mut connection.link, bytes_out);
         let sealed = connection.link.newly_sealed();

@@ -74,6 +74,8 @@ impl Restarts {
 }
 
 pub(super) use kernel::choose;
+#[cfg(target_os = "linux")]
+pub(super) use kernel::tcp_info;
 
 #[cfg(target_os = "linux")]
 mod kernel {
@@ -114,6 +116,12 @@ mod kernel {
 
     /// Whether the last few round trips took at most twice the shortest one.
     pub fn is_round_trip_short(socket: BorrowedFd<'_>) -> bool {
+        tcp_info(socket).is_some_and(|info| {
+            u64::from(info.tcpi_rtt) <= u64::from(info.tcpi_min_rtt) * 2 + NOISE_US
+        })
+    }
+
+    pub fn tcp_info(socket: BorrowedFd<'_>) -> Option<libc::tcp_info> {
         // SAFETY: this is a plain C struct of integers, for which all zeros are a valid value.
         let mut info: libc::tcp_info = unsafe { mem::zeroed() };
         let mut length = libc::socklen_t::try_from(size_of_val(&info)).expect("a small struct");
@@ -128,7 +136,7 @@ mod kernel {
                 &raw mut length,
             )
         };
-        outcome == 0 && u64::from(info.tcpi_rtt) <= u64::from(info.tcpi_min_rtt) * 2 + NOISE_US
+        (outcome == 0).then_some(info)
     }
 }
 

@@ -1,13 +1,15 @@
 //! Reads and writes streams: few bytes through the ring, many with a system call and without a copy.
 
 use std::io::{self, IoSlice, IoSliceMut};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::{RecvAncillaryBuffer, RecvFlags, recvmsg};
+use socket2::SockAddr;
 
 use super::UringDriver;
-use super::slot::{Connecting, SEND_BYTES_MAX, SendState, StreamEnd, error_of};
+use super::slot::{Connecting, SEND_BYTES_MAX, SendState, SocketRole, Stream, StreamEnd, error_of};
 use crate::driver::Key;
 use crate::tcp;
 
@@ -17,6 +19,23 @@ const DIRECT_BYTES_MIN: usize = 8 * 1024;
 const WAITING_BYTES: usize = 2048;
 
 impl UringDriver {
+    pub(super) fn start_connect(
+        &mut self,
+        key: Key,
+        addr: SocketAddr,
+        segment_bytes_max: Option<u16>,
+    ) -> io::Result<()> {
+        let socket = tcp::segments::socket(addr, segment_bytes_max)?;
+        tcp::configure(&socket)?;
+        let addr = Box::new(SockAddr::from(addr));
+        let index = self.put(key, socket.into(), SocketRole::Stream(Stream::default()));
+        let slot = &mut self.slots[index as usize];
+        let entry = slot.connect_entry(index, &addr);
+        slot.stream()?.connecting = Connecting::To(addr);
+        self.push(index, entry);
+        Ok(())
+    }
+
     /// Fills the first buffer, then the second one.
     pub(super) fn receive(&mut self, key: Key, mut into: [&mut [u8]; 2]) -> io::Result<usize> {
         let &index = self.keys.get(key).ok_or(io::ErrorKind::NotConnected)?;

@@ -14,6 +14,7 @@ mod hostile;
 mod lanes;
 mod loopback;
 mod public_pages;
+mod stalls;
 mod test_server;
 
 use twostep_net::{DriverChoice, ReactorConfig};

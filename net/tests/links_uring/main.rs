@@ -20,6 +20,8 @@ mod lanes;
 mod loopback;
 #[path = "../links/public_pages.rs"]
 mod public_pages;
+#[path = "../links/stalls.rs"]
+mod stalls;
 #[path = "../links/test_server.rs"]
 mod test_server;
 
