@@ -90,6 +90,7 @@ pub mod __private {
     pub use crate::net::origin::LinkOrigin;
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};
+    pub use crate::public_pages::size_probe::{LargePackets, probe_large_packets};
     use crate::queue::{SendError, Sender};
 
     /// Which memory gets transparent huge pages.

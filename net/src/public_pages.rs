@@ -13,6 +13,8 @@
 //! answers only senders who proved their address. The connection counts as a handshake: the same
 //! limits bound their number and their time.
 
+pub(crate) mod size_probe;
+
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
@@ -20,7 +22,11 @@ use std::time::{Duration, Instant};
 use crate::config::Transport;
 use crate::cookie::COOKIE_BYTES;
 use crate::hello::{DATAGRAM_HELLO_BYTES, Directory, HELLO_BYTES, MAGIC};
-use crate::packet::{HEADER_BYTES, Header, PACKET_BYTES_MIN, PacketKind, read_u32, wire_u32};
+use crate::packet::{
+    DATAGRAM_BYTES_MAX, HEADER_BYTES, Header, PACKET_BYTES_MIN, PacketKind, read_u32, wire_u32,
+};
+use crate::tcp::segments::{self, SMALL_SEGMENT_BYTES};
+use size_probe::PROBE_PAGE;
 
 /// The longest note that a question can bring to the node. Bytes.
 pub const NOTE_BYTES_MAX: usize = 768;
@@ -58,6 +64,8 @@ struct PageReader {
     socket: Socket,
     cookie: [u8; COOKIE_BYTES],
     until: Instant,
+    /// The length of the longest datagram that has arrived.
+    longest_answer: usize,
 }
 
 enum Socket {
@@ -66,14 +74,28 @@ enum Socket {
 }
 
 impl PageReader {
+    /// Pages are short and seldom read, so they travel in packets that every path carries.
     fn connect(
         address: SocketAddr,
         transport: Transport,
         patience: Duration,
     ) -> io::Result<PageReader> {
+        Self::connect_with_segments(address, transport, Some(SMALL_SEGMENT_BYTES), patience)
+    }
+
+    fn connect_with_segments(
+        address: SocketAddr,
+        transport: Transport,
+        segment_bytes_max: Option<u16>,
+        patience: Duration,
+    ) -> io::Result<PageReader> {
         let until = Instant::now() + patience;
         let socket = match transport {
-            Transport::Tcp => Socket::Stream(TcpStream::connect_timeout(&address, patience)?),
+            Transport::Tcp => {
+                let socket = segments::socket(address, segment_bytes_max)?;
+                socket.connect_timeout(&address.into(), patience)?;
+                Socket::Stream(socket.into())
+            }
             Transport::Udp => {
                 let any = if address.is_ipv4() {
                     "0.0.0.0:0"
@@ -90,6 +112,7 @@ impl PageReader {
             socket,
             cookie: [0; COOKIE_BYTES],
             until,
+            longest_answer: 0,
         })
     }
 
@@ -160,10 +183,13 @@ impl PageReader {
                 Ok(Some(packet))
             }
             Socket::Datagrams(socket) => {
-                let mut packet = [0; PACKET_BYTES_MIN];
+                let mut packet = vec![0; DATAGRAM_BYTES_MAX];
                 match socket.recv(&mut packet) {
                     Ok(length) if length < PART_AT => Err(no_node()),
-                    Ok(length) => Ok(Some(packet[..length].to_vec())),
+                    Ok(length) => {
+                        self.longest_answer = self.longest_answer.max(length);
+                        Ok(Some(packet[..length].to_vec()))
+                    }
                     Err(error) if is_wait(&error) => Ok(None),
                     Err(error) => Err(error),
                 }
@@ -174,15 +200,20 @@ impl PageReader {
 
 /// Whether this packet asks for a page. All protocol versions have the same questions.
 pub(crate) fn is_question(packet: &[u8]) -> bool {
-    (DATAGRAM_HELLO_BYTES..=QUESTION_BYTES_MAX).contains(&packet.len()) && {
+    packet.len() >= DATAGRAM_HELLO_BYTES && {
         let header = Header::read(packet);
-        header.tag == MAGIC && header.kind == PacketKind::AskPage as u16
+        let fits = packet.len() <= QUESTION_BYTES_MAX || is_probe(packet);
+        header.tag == MAGIC && header.kind == PacketKind::AskPage as u16 && fits
     }
+}
+
+fn is_probe(question: &[u8]) -> bool {
+    read_u32(question, 8) == PROBE_PAGE
 }
 
 /// The note that a question brings.
 pub(crate) fn note(question: &[u8]) -> Option<&[u8]> {
-    Some(&question[DATAGRAM_HELLO_BYTES..]).filter(|note| !note.is_empty())
+    Some(&question[DATAGRAM_HELLO_BYTES..]).filter(|note| !note.is_empty() && !is_probe(question))
 }
 
 /// Appends the answer to a question.
@@ -192,6 +223,9 @@ pub(crate) fn answer(
     datagrams: bool,
     out: &mut Vec<u8>,
 ) {
+    if is_probe(question) {
+        return size_probe::answer(question, datagrams, out);
+    }
     let (page, offset) = (read_u32(question, 8), read_u32(question, 12) as usize);
     let content = directory.page(page).unwrap_or_default();
     let room = if datagrams {

@@ -20,7 +20,9 @@ use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::control::{self, ControlError};
 use twostep_engine::node::{ClusterFile, NodeConfig};
 use twostep_engine::types::NodeId;
-use twostep_net::{Address, DriverChoice, Transport, choice};
+use twostep_net::__private::{LargePackets, probe_large_packets};
+use twostep_net::packet::PACKET_BYTES_MIN;
+use twostep_net::{Address, Carrier, DriverChoice, Transport, choice};
 
 use self::Outcome::{Fine, Warning};
 use crate::admin::Survey;
@@ -246,21 +248,51 @@ fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcom
         found == node,
         "{address} leads to node {found}, so there is no link. Correct the cluster file"
     );
-    let (mtu, payload) = path_mtu(address.resolve()?[0], carrier.mtu, took)?;
-    let words = format!("{address} answers in {took:.1?}, path MTU {mtu}");
-    Ok(
-        if carrier.transport == Transport::Udp && payload < carrier.mtu {
-            Warning(format!(
-                "{words}. Datagrams get split or lost. Set mtu = {payload} in all cluster files"
-            ))
-        } else {
-            Fine(words)
-        },
+    let answering = address.resolve()?[0];
+    packet_sizes(
+        answering,
+        carrier,
+        took,
+        &format!("{address} answers in {took:.1?}"),
     )
 }
 
-/// The MTU, and the largest datagram that it carries. A router that cannot pass the probe tells the
-/// kernel, unless a firewall drops that message.
+/// Sends the largest packets of a link to a node that has answered in `took`, and awaits their echo.
+/// The finding continues `words`.
+fn packet_sizes(to: SocketAddr, carrier: Carrier, took: Duration, words: &str) -> Result<Outcome> {
+    let found = match probe_large_packets(to, carrier) {
+        Ok(found) => found,
+        Err(error) => {
+            return Ok(Warning(format!(
+                "{words}, but not to a probe: {error}. The node may be overloaded, or the path may lose many packets. Check again"
+            )));
+        }
+    };
+    let (mtu, payload) = path_mtu(to, carrier.mtu, took)?;
+    let is_udp = carrier.transport == Transport::Udp;
+    Ok(match found {
+        LargePackets::AreDropped => {
+            let advice = if is_udp {
+                format!("Set mtu = {PACKET_BYTES_MIN} in all cluster files")
+            } else {
+                "Lower the MTU of the interfaces to that of the path, or to 1280".to_owned()
+            };
+            Warning(format!(
+                "{words}, but the path drops large packets. Each new link pauses for some seconds until it sends smaller ones. {advice}"
+            ))
+        }
+        _ if is_udp && payload < carrier.mtu => Warning(format!(
+            "{words}, path MTU {mtu}. Datagrams get split or lost. Set mtu = {payload} in all cluster files"
+        )),
+        LargePackets::Arrive => Fine(format!("{words}, path MTU {mtu}")),
+        LargePackets::Unknown => Fine(format!(
+            "{words}, path MTU {mtu} as far as the kernel knows. Its release echoes no probe"
+        )),
+    })
+}
+
+/// The MTU that the kernel assumes, and the largest datagram that it carries without a split. A
+/// router that cannot pass a datagram tells the kernel, unless a firewall drops that message.
 fn path_mtu(to: SocketAddr, probe_bytes: usize, wait: Duration) -> io::Result<(usize, usize)> {
     let any: IpAddr = if to.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()

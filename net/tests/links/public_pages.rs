@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
+use twostep_net::__private::{LargePackets, probe_large_packets};
+use twostep_net::Carrier;
 use twostep_net::public_pages::{self, NOTE_BYTES_MAX};
 
 use crate::common::{PATIENCE, Setup, page};
@@ -15,6 +17,20 @@ fn a_stranger_reads_pages_of_any_length_and_leaves_no_trace() {
         assert!(read.unwrap() == page(length), "{length}");
     }
     assert_eq!(node.counters().links_up, 0);
+    assert!(node.events.try_recv().is_err());
+}
+
+fn a_large_probe_comes_back_and_leaves_no_trace() {
+    let node = Setup::node(1).start();
+    let carrier = Carrier {
+        transport: crate::config().transport,
+        ..Carrier::default()
+    };
+    assert_eq!(
+        probe_large_packets(node.addr, carrier).unwrap(),
+        LargePackets::Arrive
+    );
+    assert_eq!(node.counters().refusals().count(), 0);
     assert!(node.events.try_recv().is_err());
 }
 
@@ -44,6 +60,7 @@ fn a_reader_does_not_wait_for_ever() {
 
 crate::common::link_tests!(
     a_stranger_reads_pages_of_any_length_and_leaves_no_trace,
+    a_large_probe_comes_back_and_leaves_no_trace,
     a_reader_takes_no_endless_page,
     a_reader_does_not_wait_for_ever,
 );

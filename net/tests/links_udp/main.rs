@@ -13,6 +13,7 @@ mod common;
 mod crossing;
 #[path = "../links/loopback.rs"]
 mod loopback;
+mod narrow_path;
 #[path = "../links/public_pages.rs"]
 mod public_pages;
 mod retransmission;
