@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const ETHERNET_HEADER_BYTES: usize = 14;
+
 /// From one host to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Route {
@@ -36,6 +38,8 @@ pub struct Links {
     routes: Vec<Vec<Route>>,
     uplinks: Vec<Uplink>,
     blocks: Vec<Block>,
+    /// By sender and receiver: the longest IP packet that passes. Bytes.
+    packet_bytes_max: Vec<Vec<usize>>,
 }
 
 /// A rule of a firewall.
@@ -63,6 +67,7 @@ impl Links {
             routes: vec![vec![route; hosts]; hosts],
             uplinks: vec![Uplink::default(); hosts],
             blocks: Vec::new(),
+            packet_bytes_max: vec![vec![usize::MAX; hosts]; hosts],
         }
     }
 
@@ -90,7 +95,15 @@ impl Links {
         self.blocks.push(Block { from, to, port });
     }
 
+    /// Drops longer IP packets from one host to another, and tells nobody.
+    pub fn drop_above(&mut self, from: usize, to: usize, packet_bytes: usize) {
+        self.packet_bytes_max[from][to] = packet_bytes;
+    }
+
     pub(super) fn is_blocked(&self, from: usize, to: usize, frame: &[u8]) -> bool {
+        if frame.len().saturating_sub(ETHERNET_HEADER_BYTES) > self.packet_bytes_max[from][to] {
+            return true;
+        }
         let mut rules = self
             .blocks
             .iter()
@@ -125,7 +138,7 @@ impl Uplink {
 
 /// The destination port in an Ethernet frame with IPv4. TCP and UDP have it at the same place.
 fn port_of(frame: &[u8]) -> Option<u16> {
-    let packet = frame.get(14..)?;
+    let packet = frame.get(ETHERNET_HEADER_BYTES..)?;
     let header_bytes = usize::from(packet.first()? & 0x0f) * 4;
     let port = packet.get(header_bytes + 2..)?.first_chunk()?;
     Some(u16::from_be_bytes(*port))

@@ -51,6 +51,23 @@ impl Twostep {
         self.testnet.contains("memory")
     }
 
+    /// The same cluster over this transport, with its default size of packets.
+    pub fn over(&self, transport: &str) -> Twostep {
+        let mut testnet = format!("--transport {transport}");
+        let mut words = self.testnet.split_whitespace();
+        while let Some(word) = words.next() {
+            match word.split('=').next() {
+                Some("--transport" | "--mtu") if word.contains('=') => {}
+                Some("--transport" | "--mtu") => drop(words.next()),
+                _ => testnet.extend([" ", word]),
+            }
+        }
+        Twostep {
+            testnet,
+            ..self.clone()
+        }
+    }
+
     /// The status of each node that runs.
     pub fn statuses(&self, folder: &Path) -> Result<Vec<NodeStatus>> {
         let output = Command::new(&self.twostep)
