@@ -35,6 +35,8 @@ pub enum Kind {
     Firewall,
     /// The name of a node leads to an unused address for 30 s
     OldAddress,
+    /// A path drops large packets, and tells nobody
+    Narrow,
 }
 
 /// The hosts have the numbers of their nodes. The last one has the load.
@@ -53,6 +55,7 @@ impl Fault {
             Kind::OneWay => from != to,
             Kind::Firewall => from != to && from.max(to) < nodes,
             Kind::OldAddress => from == to && to < nodes,
+            Kind::Narrow => false,
         });
         pairs.map(move |(from, to)| Fault { kind, from, to })
     }
@@ -66,7 +69,7 @@ impl Fault {
             }
             Kind::OneWay => links.block(from, to, None),
             Kind::Firewall => links.block(from, to, Some(PORT)),
-            Kind::OldAddress => {}
+            Kind::OldAddress | Kind::Narrow => {}
         }
     }
 
@@ -88,6 +91,7 @@ impl Fault {
             Kind::OneWay => format!("no packet from {from} to {to}"),
             Kind::Firewall => format!("{from} cannot dial {to}"),
             Kind::OldAddress => format!("the name of {to} leads to an old address"),
+            Kind::Narrow => unreachable!("`narrow_paths` tries it"),
         }
     }
 }
@@ -115,6 +119,9 @@ impl Trials<'_> {
             if !self.keeps {
                 fs::remove_dir_all(&folder)?;
             }
+        }
+        if kinds.contains(&Kind::Narrow) {
+            failed += crate::narrow_paths::run(self, out)?;
         }
         if failed > 0 {
             return Err(format!("the cluster did not tolerate {failed} of the faults").into());

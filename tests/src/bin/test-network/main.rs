@@ -14,6 +14,7 @@
 #[cfg(feature = "comparison")]
 mod comparison;
 mod link_faults;
+mod narrow_paths;
 mod system;
 mod twostep;
 
@@ -69,7 +70,7 @@ struct Args {
     #[arg(long, value_name = "MS")]
     kill_leader_at_ms: Option<u64>,
     /// Try each single fault of these kinds on a new cluster, and fail unless it serves [default: all kinds]
-    #[arg(long, value_name = "KINDS", num_args = 0..=1, value_delimiter = ',', default_missing_value = "missing,one-way,firewall,old-address", conflicts_with_all = ["loopback", "kill_leader_at_ms", "rounds"])]
+    #[arg(long, value_name = "KINDS", num_args = 0..=1, value_delimiter = ',', default_missing_value = "missing,one-way,firewall,old-address,narrow", conflicts_with_all = ["loopback", "kill_leader_at_ms", "rounds"])]
     link_faults: Vec<Kind>,
     /// The number of measurements, each with a new cluster
     #[arg(long, value_name = "N", default_value_t = 1)]
