@@ -98,6 +98,7 @@ pub mod __private {
     pub use crate::net::origin::LinkOrigin;
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};
+    pub use crate::public_pages::size_probe::{LargePackets, probe_large_packets};
     pub use crate::public_pages::source::PageSource;
     use crate::queue::{SendError, Sender};
     pub use crate::race::{first_to_answer, race};

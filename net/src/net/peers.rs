@@ -247,7 +247,7 @@ impl Net {
     fn connect(&mut self, party: Party, addr: SocketAddr) {
         self.counters.dialled += 1;
         let key = self.take_slot();
-        match self.driver.connect(key, addr) {
+        match self.connect_to(party, key, addr) {
             Ok(()) => {
                 let nonce = self.nonce();
                 let link = Link::dial(

@@ -47,6 +47,8 @@ pub enum Kind {
     DualStack,
     /// Packets to the first addresses of each name vanish
     DeadAddress,
+    /// A path drops large packets, and tells nobody
+    Narrow,
 }
 
 impl Kind {
@@ -81,6 +83,7 @@ impl Fault {
             Kind::TwoFamilies | Kind::SecondAddress | Kind::DualStack | Kind::DeadAddress => {
                 (from, to) == (0, 0)
             }
+            Kind::Narrow => false,
         });
         pairs.map(move |(from, to)| Fault { kind, from, to })
     }
@@ -120,6 +123,7 @@ impl Fault {
             Kind::SecondAddress => "second addresses behind 0.0.0.0".to_owned(),
             Kind::DualStack => "second addresses of both families behind [::]".to_owned(),
             Kind::DeadAddress => "names with dead addresses".to_owned(),
+            Kind::Narrow => unreachable!("`narrow_paths` tries it"),
         }
     }
 }
@@ -147,6 +151,9 @@ impl Trials<'_> {
             if !self.keeps {
                 fs::remove_dir_all(&folder)?;
             }
+        }
+        if kinds.contains(&Kind::Narrow) {
+            failed += crate::narrow_paths::run(self, out)?;
         }
         if failed > 0 {
             return Err(format!("the cluster did not tolerate {failed} of the faults").into());
