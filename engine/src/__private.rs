@@ -19,6 +19,7 @@ pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
+pub use crate::node::lifecycle::role_layout::RoleLayout;
 pub use crate::node::links::own_name::loopback_warning;
 pub use crate::node::observe::chain_progress::ChainProgress;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};
@@ -30,6 +31,7 @@ pub use crate::node::order::backed_up::BackedUpOrder;
 pub use crate::node::setup::bearer_token::BearerToken;
 pub use crate::node::setup::format::parse_generated;
 pub use crate::node::setup::own_client::OwnClient;
+pub use crate::node::setup::shared_machine::options_of_node;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::order::inquiry::Inquiry;
@@ -106,7 +108,20 @@ pub fn create_at(
     plan: &TestnetPlan,
     heritage: &Heritage,
 ) -> Result<Configuration, TestnetError> {
-    testnet::create_at(folder, plan, heritage)
+    create_in_layout(folder, plan, RoleLayout::Shared, heritage)
+}
+
+/// [`create_at`] with this layout. The plan has an address for each of its nodes.
+///
+/// # Errors
+/// The same.
+pub fn create_in_layout(
+    folder: &Path,
+    plan: &TestnetPlan,
+    layout: RoleLayout,
+    heritage: &Heritage,
+) -> Result<Configuration, TestnetError> {
+    testnet::create_at(folder, plan, layout, heritage)
 }
 
 /// [`Backup::verify`], which also tells what the backup has of the order.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
@@ -10,6 +11,8 @@ use std::thread;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use twostep_bench::__private::Process;
+use twostep_engine::node::control;
+use twostep_engine::node::status::NodeStatus;
 
 use crate::dev::in_terminal;
 use crate::order_http::{append, request};
@@ -18,17 +21,24 @@ use crate::support::{
 };
 
 /// While the nodes of one server are down, a new server could select their ports.
-static NODE_PORTS: Mutex<()> = Mutex::new(());
+pub static NODE_PORTS: Mutex<()> = Mutex::new(());
 
 /// Returns once the server has printed `READY`.
-fn start(mut command: Command) -> Process {
+fn start(command: Command) -> Process {
+    start_and_read(command).0
+}
+
+/// Returns what follows `READY`, too.
+fn start_and_read(mut command: Command) -> (Process, String) {
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     if !lines.any(|line| line.unwrap().starts_with("READY")) {
         panic!("{:?}", child.wait_with_output());
     }
+    let head = lines.by_ref().map(Result::unwrap);
+    let head = Vec::from_iter(head.take_while(|line| !line.starts_with("watch it")));
     thread::spawn(move || lines.count());
-    child.into()
+    (child.into(), head.join("\n"))
 }
 
 fn stop(mut server: Process) {
@@ -95,6 +105,109 @@ fn the_order_survives_a_stop_and_a_kill() {
     assert!(last_output().contains("3 of 4 nodes run"));
 }
 
+fn status_of(dir: &Path, node: usize) -> Option<NodeStatus> {
+    control::status(&dir.join(format!("node-{node}")), false, PATIENCE).ok()
+}
+
+#[test]
+fn the_papers_shape_runs_on_macs_and_a_directory_keeps_it() {
+    let _ports = NODE_PORTS.lock();
+    let (home, port) = (tempfile::tempdir().unwrap(), base_port(2) + 1);
+    let serve = |flags: &str| {
+        let mut command = twostep(&format!(
+            "dev --order --for 120s --port {port} {flags} --dir"
+        ));
+        command.arg(home.path());
+        command
+    };
+    let paper = "--mode fab --transport udp --pin auto";
+    let shape =
+        "nodes:  6 in mode fab, f = 1; requests carry MACs\nlinks:  transport udp, driver udp";
+    let (server, head) = start_and_read(serve(paper));
+    assert!(head.contains(shape), "{head}");
+    for key in 0..40 {
+        append(port, &key.to_string(), b"tea");
+    }
+    for node in 0..6 {
+        // A client signs only to open a session, and when it retries.
+        let checked = status_of(home.path(), node).unwrap().signatures_checked;
+        assert!(checked.bundles < 20, "node {node}: {checked:?}");
+    }
+    stop(server);
+
+    for (flags, cause) in [
+        (
+            "--mode lean",
+            "--mode lean: the cluster in this directory has mode = fab",
+        ),
+        ("--f 2", "has f = 1"),
+        ("--learners 3", "has learners = 4"),
+        ("--tentative=no", "has tentative = on"),
+        ("--transport tcp", "has transport = udp"),
+        ("--mtu 1200", "has mtu = 65000"),
+        ("--encryption on", "has encryption = off"),
+        ("--in-flight 0", "--in-flight: in_flight = 0"),
+        ("--lanes 2", "use one lane"),
+    ] {
+        run(serve(flags)).refused(cause);
+    }
+    for flags in ["", &format!("{paper} --f 1 --tentative=yes --t0-ms 300")] {
+        let (server, head) = start_and_read(serve(flags));
+        assert!(head.contains(shape), "{head}");
+        assert_eq!(append(port, "39", b"tea")["repeat"], true);
+        let t0_ms = status_of(home.path(), 5).unwrap().t0_ms;
+        assert!(flags.is_empty() || t0_ms == 300.0, "{t0_ms}");
+        stop(server);
+    }
+}
+
+/// Uses the buttons of the page, which do what the keys do.
+fn survives_f_faults(flags: &str, nodes: usize, f: usize) {
+    let _ports = NODE_PORTS.lock();
+    let (home, port) = (tempfile::tempdir().unwrap(), base_port(2) + 1);
+    let mut command = twostep(&format!(
+        "dev --order --for 120s --port {port} {flags} --dir"
+    ));
+    command.arg(home.path());
+    let server = start(command);
+    let ask = |line: &str| {
+        let headers = "host: 127.0.0.1:1\r\ntwostep-buttons: yes\r\n";
+        request(port - 1, line, headers, b"").unwrap().1
+    };
+    let wait_ready = |count: usize| {
+        eventually(&format!("the page shows {count} of {nodes} nodes"), || {
+            let overview: Value = serde_json::from_str(&ask("GET /overview")).ok()?;
+            let all = overview["nodes"].as_array()?;
+            let ready = all.iter().filter(|node| node["condition"] == "ready");
+            (all.len() == nodes && ready.count() == count).then_some(())
+        });
+    };
+    wait_ready(nodes);
+    for key in ["k", "n"].into_iter().take(f) {
+        let answer = ask(&format!("POST /keys/{key}"));
+        assert!(answer.starts_with("Killed node"), "{answer}");
+    }
+    append(port, "1", b"tea");
+    wait_ready(nodes - f);
+    ask("POST /keys/h");
+    wait_ready(nodes);
+    assert_eq!(shown_after(port, 1), json!(["tea"]));
+    stop(server);
+    assert_eq!(processes_of(home.path()), [0; 0]);
+}
+
+#[test]
+fn three_nodes_survive_a_kill_from_the_page() {
+    survives_f_faults("--mode crash --lanes 2", 3, 1);
+}
+
+#[test]
+#[ignore = "in .ci/run"]
+fn six_and_nine_nodes_survive_kills_from_the_page() {
+    survives_f_faults("--mode fab --transport udp --pin auto", 6, 1);
+    survives_f_faults("--f 2", 9, 2);
+}
+
 fn shown_after(port: u16, count: usize) -> Value {
     eventually("the page is current", || {
         Some(shown(port)).filter(|all| all.get(count - 1).is_some())
@@ -139,6 +252,7 @@ fn keys_kill_and_restart_nodes_and_nothing_scrolls() {
 
 #[test]
 fn a_wrong_start_names_its_cause_and_creates_nothing() {
+    let _ports = NODE_PORTS.lock();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     for (flags, cause) in [
@@ -151,7 +265,12 @@ fn a_wrong_start_names_its_cause_and_creates_nothing() {
             "another --page",
         ),
         ("--order --rate 5".to_owned(), "--rate"),
-        ("--order --durability memory".to_owned(), "--durability"),
+        (
+            "--order --port 0 --durability memory".to_owned(),
+            "`durability`",
+        ),
+        ("--order --port 0 --f 9".to_owned(), "expected 1 to 8"),
+        ("--order --port 0 --in-flight 0".to_owned(), "in_flight = 0"),
         ("--port 0".to_owned(), "--order"),
         ("--port 0 --json".to_owned(), "--port"),
     ] {
@@ -167,6 +286,8 @@ fn a_wrong_start_names_its_cause_and_creates_nothing() {
             "dev --order --for 1s --port 0 --dir {dir}{below}"
         )))
     };
+    // The options are saved, so a cluster that cannot start with them must not stay.
+    serve(" --transport udp --lanes 2").refused("use one lane");
     fs::write(home.path().join("notes"), "mine").unwrap();
     serve("").refused("contains \"notes\" but no cluster");
     serve("/notes").refused("as a directory");

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use twostep_net::{DriverChoice, Transport, choice};
-
 use crate::support::{Testnet, assert_clean, end_of, eventually, run, twostep};
 
 #[test]
@@ -43,15 +41,25 @@ fn a_cluster_and_its_client_run_over_io_uring() {
 #[test]
 #[ignore = "needs io_uring"]
 fn a_load_over_io_uring_is_clean() {
-    // The load would fall back to mio, and its report names no driver.
-    let opened = choice::open(DriverChoice::Uring, Transport::Tcp).unwrap();
-    assert_eq!(opened.driver.name(), "io_uring", "{}", opened.why);
     let bench = twostep("bench --for 2s --json --driver uring")
         .spawn()
         .unwrap();
     let ended = end_of(bench, Duration::from_secs(60));
     let report = ended.ok().json();
     assert_clean(&report);
+    assert_eq!(report["driver"], "io_uring");
+}
+
+#[test]
+fn bench_names_the_driver_that_ran_and_not_the_one_that_was_asked_for() {
+    let bench = |flags: &str| run(twostep(&format!("bench --for 200ms --clients 1 {flags}")));
+    assert_eq!(bench("--json --driver mio").ok().json()["driver"], "mio");
+    let datagrams = "--driver uring --transport udp";
+    let report = bench(&format!("--json --baseline --rounds 1 {datagrams}"));
+    assert_eq!(report.ok().json()["driver"], "udp");
+    let text = bench(datagrams);
+    let line = "driver of the nodes: udp (io_uring was asked for, but";
+    assert!(text.ok().stdout.contains(line), "{text:?}");
 }
 
 #[test]

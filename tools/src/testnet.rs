@@ -6,17 +6,18 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use twostep_engine::__private::consumers::fit_to_order;
-use twostep_engine::__private::{Heritage, create_at};
+use twostep_engine::__private::{Heritage, RoleLayout, create_in_layout};
 use twostep_engine::configuration::{Admission, Configuration, Limits, PROTOCOL_VERSION};
 use twostep_engine::node::program::Tunables;
-use twostep_engine::node::testnet::{TestnetPlan, nodes_of};
+use twostep_engine::node::testnet::TestnetPlan;
 use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 use twostep_engine::quorum::FaultModel;
 
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, snapshot_bytes};
 use crate::exit::{Failure, Status};
 
-// `restore` and `migrate` share all flags but `--order`: they continue what the old cluster was.
+// `restore` and `migrate` share the flags of `cluster`. They lack `--order`, because they continue
+// what the old cluster was.
 #[derive(Args)]
 pub struct NewTestnetArgs {
     /// Create a cluster that only orders operations and runs no state machine. Use it as a
@@ -24,6 +25,11 @@ pub struct NewTestnetArgs {
     /// `twostep cluster set retention=…`
     #[arg(long)]
     order: bool,
+    /// Make the learners further nodes that do not vote, so that no acceptor runs the state machine.
+    /// This is the architecture of "Fast Byzantine Paxos". Use it to keep an expensive or untrusted
+    /// state machine away from the agreement. It turns --tentative off
+    #[arg(long)]
+    separate_learners: bool,
     #[command(flatten)]
     cluster: TestnetArgs,
 }
@@ -108,14 +114,19 @@ enum AdmissionFlag {
 /// Makes the folders and prints the next steps.
 pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
     let cluster = &args.cluster;
-    let mut plan = cluster.plan()?;
+    let layout = match args.separate_learners {
+        true => RoleLayout::SeparateLearners,
+        false => RoleLayout::Shared,
+    };
+    let mut plan = cluster.plan_in(layout)?;
     let mut heritage = Heritage::at_version(PROTOCOL_VERSION);
     if args.order {
         let chosen = Vec::from_iter(cluster.tunables.overrides()?.iter().map(|one| one.key));
         fit_to_order(&mut plan.options, &chosen).map_err(|why| Failure(Status::Usage, why))?;
         heritage.only_orders = true;
     }
-    let configuration = create_at(&cluster.dir, &plan, &heritage).context("no cluster was made")?;
+    let made = create_in_layout(&cluster.dir, &plan, layout, &heritage);
+    let configuration = made.context("no cluster was made")?;
     cluster.print_next_steps(&plan, &configuration);
     if args.order {
         let dir = crate::output::quoted(&cluster.dir);
@@ -131,6 +142,10 @@ pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
 
 impl TestnetArgs {
     pub fn plan(&self) -> Result<TestnetPlan> {
+        self.plan_in(RoleLayout::Shared)
+    }
+
+    fn plan_in(&self, layout: RoleLayout) -> Result<TestnetPlan> {
         let mode = FaultModel::from(self.mode);
         if self.f == 0 || self.f > 25 {
             bail!("--f {}: expected 1 to 25", self.f);
@@ -142,7 +157,8 @@ impl TestnetArgs {
                 self.host
             );
         }
-        let nodes = nodes_of(mode, self.f);
+        let learners = self.learners.number(mode, self.f)?;
+        let nodes = layout.nodes(mode, self.f, learners);
         let ports = (0..nodes).map(|node| self.base_port.checked_add(u16::try_from(node).ok()?));
         let Some(ports) = ports.collect::<Option<Vec<u16>>>() else {
             bail!(
@@ -154,7 +170,7 @@ impl TestnetArgs {
         Ok(TestnetPlan {
             mode,
             f: self.f,
-            learners: self.learners.number(mode, self.f)?,
+            learners,
             admission: self.admission.map(|admission| match admission {
                 AdmissionFlag::Mac => Admission::Mac,
                 AdmissionFlag::Signed => Admission::Signed,
@@ -177,10 +193,21 @@ impl TestnetArgs {
             },
             options,
             carrier: self.carrier.carrier()?,
-            tentative: self.tentative.checked(mode, self.f)?,
+            tentative: self.is_tentative(layout)?,
             misbehaviour: self.allow_misbehaviour,
             backup: None,
         })
+    }
+
+    fn is_tentative(&self, layout: RoleLayout) -> Result<bool> {
+        let tentative = self.tentative.checked(self.mode.into(), self.f)?;
+        let is_shared = layout == RoleLayout::Shared;
+        if tentative && !is_shared && self.tentative.is_given() {
+            bail!(
+                "--tentative: a learner executes in advance only what it has voted for, and separate learners do not vote; leave out --tentative or --separate-learners"
+            );
+        }
+        Ok(tentative && is_shared)
     }
 
     fn snapshot_every_bytes(&self, durability: Durability) -> u64 {
@@ -204,6 +231,18 @@ impl TestnetArgs {
             self.f,
             configuration.clients().iter().count() - self.admins
         );
+        if let first @ 1.. = configuration
+            .learners()
+            .iter()
+            .next()
+            .map_or(0, |node| node.0)
+        {
+            print_line!(
+                "nodes 0 to {} are the acceptors, nodes {first} to {} the learners",
+                first - 1,
+                nodes - 1
+            );
+        }
         let limits = configuration.limits();
         let wanted = plan.limits.snapshot_bytes_usual();
         if limits.window < self.window || limits.snapshot_bytes_usual() < wanted {

@@ -11,7 +11,7 @@ use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::__private::awaited_learners;
 use twostep_engine::client::Cluster;
 use twostep_engine::clients::Admins;
-use twostep_engine::configuration::{Configuration, Origin, Successor};
+use twostep_engine::configuration::{Configuration, Origin, Roles, Successor};
 use twostep_engine::execution::safe_change;
 use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClusterFile, roles_in_words};
@@ -277,6 +277,7 @@ pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
         next.add(&mut nodes, new.keys, new.address.to_string());
     }
     next.assign_roles(now, nodes);
+    keep_learners_separate(now, &mut next);
     let busy = next.members.iter().filter(|member| member.is_present());
     let idle = nodes.len() - busy.count();
     if idle > 0 {
@@ -351,5 +352,14 @@ pub fn confirm() -> Result<()> {
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
         _ => bail!("nothing changed"),
+    }
+}
+
+/// Mode `crash` lets each node propose, but a learner that was kept out of the agreement stays out.
+fn keep_learners_separate(now: &Configuration, next: &mut Successor) {
+    for (before, member) in now.members().iter().zip(&mut next.members) {
+        if before.roles == Roles::LEARNER && member.roles.learner && !member.roles.acceptor {
+            member.roles.proposer = false;
+        }
     }
 }

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_setaffinity};
 use tempfile::TempDir;
 use twostep_bench::__private::{Process, end_all, free_ports, log_to};
 use twostep_bench::baseline::pattern::Pattern;
@@ -17,8 +19,10 @@ use twostep_bench::baseline::trace::Trace;
 use twostep_bench::baseline::{BaselineClient, BaselineConfig, serve};
 use twostep_bench::in_memory;
 use twostep_bench::load::increment;
+use twostep_engine::__private::options_of_node;
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::program::wait_for_end_of_input;
+use twostep_engine::types::NodeId;
 use twostep_net::Transport;
 
 use super::cluster::{LocalClusterConfig, PORTS};
@@ -70,7 +74,7 @@ pub struct BaselineCluster {
 
 impl BaselineCluster {
     /// Records an operation of `operation_bytes`, and starts as many processes as the real cluster
-    /// has, with the same driver, slots and waiting.
+    /// has, with the same driver, slots, waiting and cores.
     pub fn start(
         cluster: &LocalClusterConfig,
         operation_bytes: usize,
@@ -100,6 +104,7 @@ impl BaselineCluster {
             let processes = Processes::start(&config, interrupt)?;
             match BaselineClient::connect(config) {
                 Ok(client) => {
+                    processes.pin(cluster)?;
                     return Ok(BaselineCluster {
                         client,
                         trace,
@@ -145,6 +150,22 @@ impl Processes {
             )?);
         }
         Ok(processes)
+    }
+
+    /// Gives each loop the first core of the real node with its number. A loop is the main thread of
+    /// its process.
+    fn pin(&self, cluster: &LocalClusterConfig) -> Result<()> {
+        for (node, child) in (0..=u16::MAX).map(NodeId).zip(&self.children) {
+            let options = options_of_node(&cluster.options, node, cluster.carrier.transport);
+            let Some(core) = options.pin.of(0) else { break };
+            let mut cores = CpuSet::new();
+            cores.set(core);
+            let pid = Pid::from_raw(child.id().try_into()?).context("a process has a number")?;
+            sched_setaffinity(Some(pid), &cores).with_context(|| {
+                format!("cannot pin node {node} of the baseline to core {core}")
+            })?;
+        }
+        Ok(())
     }
 
     fn log(&self, node: usize) -> PathBuf {

@@ -1,5 +1,6 @@
 //! `twostep bench`: puts load on a cluster and measures it.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
+use super::drivers::Drivers;
 use super::followed;
 use super::growth::{self, GrowthConfig};
 use super::identities::{self, IDENTITIES_MAX};
@@ -255,6 +257,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
             state_mb_max: args.largest_state.unwrap_or(300),
             interrupt: &interrupt,
             stop: StopFlag::default(),
+            drivers: RefCell::default(),
         };
         stop_with(&interrupt, &config.stop)?;
         return growth::run(&config, args.json, args.report.as_deref());
@@ -274,6 +277,9 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     }
     let checked = new_cluster.options.state_machine == StateMachineKind::KeyValue;
     let mut cluster = LocalCluster::start_ready(&new_cluster, &interrupt)?;
+    let drivers = cluster.drivers();
+    report_drivers(args, &drivers, &mut own);
+    let about = cluster_settings(args, &drivers);
     let config = config(args, &cluster.client(0), checked, &interrupt, &mut own)?;
     if args.laggard {
         let catch_up = laggard::CatchUpConfig {
@@ -290,7 +296,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     }
     let folder = cluster.client(0);
     if args.sweep {
-        return sweep(args, &folder, &config, &cluster_settings(args), own);
+        return sweep(args, &folder, &config, &about, own);
     }
     let before = NodeSums::of_cluster(&mut cluster)?;
     let (report, samples, mut stages) = under_load(args, &folder, config, &mut own)?;
@@ -313,7 +319,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     print_lines(args, std::iter::once(summary).chain(cost.lines()));
     print_lines(args, args.keys.space().map(summary_line));
     if let Some(file) = &args.report {
-        let settings = settings(args, &report, &cluster_settings(args));
+        let settings = settings(args, &report, &about);
         let page = pages::of_load(&settings, &report, (&samples, &stages), Some(&cost));
         pages::write(&page, file)?;
     }
@@ -368,10 +374,19 @@ fn messages_of_a_decree(mode: FaultModel, f: usize, learners: usize) -> usize {
     proposals + votes + acknowledgements + learners
 }
 
-fn cluster_settings(args: &BenchArgs) -> Vec<(&'static str, String)> {
+fn report_drivers(args: &BenchArgs, drivers: &Drivers, own: &mut Value) {
+    own["driver"] = json!(drivers.names());
+    print_lines(args, [drivers.line()]);
+}
+
+fn cluster_settings(args: &BenchArgs, drivers: &Drivers) -> Vec<(&'static str, String)> {
     let (mode, f) = (args.new_cluster.model(), args.new_cluster.f);
     let processes = format!("{} processes on this machine", mode.acceptors(f));
-    vec![("mode", format!("{mode}, f = {f}")), ("cluster", processes)]
+    vec![
+        ("mode", format!("{mode}, f = {f}")),
+        ("cluster", processes),
+        ("driver", drivers.in_words()),
+    ]
 }
 
 /// What a reader needs to repeat the measurement.
@@ -416,7 +431,7 @@ fn compare(
     args: &BenchArgs,
     cluster: LocalClusterConfig,
     interrupt: &Interrupt,
-    own: Value,
+    mut own: Value,
 ) -> Result<ExitCode> {
     if args.rounds == 0 {
         bail!("--rounds 0: expected at least one");
@@ -437,9 +452,10 @@ fn compare(
         Ok(load)
     };
     let comparison = Comparison::run(&config, load, interrupt)?;
+    report_drivers(args, &comparison.drivers, &mut own);
     print_lines(args, comparison.lines());
     if let Some(file) = &args.report {
-        let mut about = cluster_settings(args);
+        let mut about = cluster_settings(args, &comparison.drivers);
         let (rounds, ms) = (config.rounds, config.slice.as_millis());
         about.push(("rounds", format!("{rounds} with measurements of {ms} ms")));
         let settings = settings(args, &comparison.report, &about);

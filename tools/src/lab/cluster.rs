@@ -25,6 +25,7 @@ use twostep_net::{Address, Carrier};
 
 use self::change::ChangeUnderWay;
 pub use self::change::NodeChange;
+use super::drivers::Drivers;
 use super::process::LocalNode;
 use super::process_fault::ProcessFault;
 use crate::interrupt::Interrupt;
@@ -314,6 +315,11 @@ impl LocalCluster {
     pub fn last_statuses(&self) -> impl Iterator<Item = (NodeId, Option<&NodeStatus>)> {
         let nodes = self.nodes.iter();
         nodes.map(|node| (node.id, node.last_status.as_ref()))
+    }
+
+    /// As of the last statuses. A cluster that is ready has one of each node.
+    pub fn drivers(&self) -> Drivers {
+        Drivers::of(self.last_statuses().filter_map(|(_, status)| status))
     }
 
     pub fn misbehave(&mut self, id: NodeId, strategy: &str) -> Result<()> {

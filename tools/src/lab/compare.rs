@@ -16,6 +16,7 @@ use twostep_net::Transport;
 
 use super::baseline::BaselineCluster;
 use super::cluster::{LocalCluster, LocalClusterConfig};
+use super::drivers::Drivers;
 use super::measure::{Cost, NodeSums};
 use crate::interrupt::Interrupt;
 use crate::numbers::{grouped_rate, rounded};
@@ -72,6 +73,8 @@ pub struct Comparison {
     /// Whether every call of every slice ended as it should.
     pub clean: bool,
     pub trace_messages: usize,
+    /// Those of the real clusters.
+    pub drivers: Drivers,
 }
 
 impl Comparison {
@@ -97,7 +100,9 @@ impl Comparison {
             report: LoadReport::default(),
             clean: true,
             trace_messages: baseline.trace.messages_count(),
+            drivers: null.drivers(),
         };
+        comparison.drivers.add(key_value.drivers());
         let mut reports = Vec::new();
         for round in 1..=config.rounds {
             if interrupt.is_raised() {

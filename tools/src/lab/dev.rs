@@ -56,17 +56,23 @@ const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
 
 #[derive(Args)]
 pub struct DevArgs {
-    /// Run a server to develop against: four nodes that only order, an HTTP gateway and a web page,
-    /// without load. It takes only --port, --dir, --for, --page and --no-browser
+    /// Run a server to develop against: nodes that only order, an HTTP gateway and a web page,
+    /// without load. It takes the flags that describe the cluster and the nodes, such as --mode and
+    /// --pin, but none for load or faults
     #[arg(long, conflicts_with_all = flags_of_load_test())]
     order: bool,
     /// With --order: the port of the gateway on 127.0.0.1. Use 0 for any free port
     #[arg(long, value_name = "PORT", default_value_t = 26_657, requires = "order", conflicts_with_all = flags_of_load_test())]
     port: u16,
-    /// With --order: keep the cluster in this directory, and continue from it after a restart
+    /// With --order: keep the cluster in this directory, and continue from it after a restart. The
+    /// cluster keeps its mode, f and transport
     /// [default: a temporary directory]
     #[arg(long, value_name = "DIR", requires = "order", conflicts_with_all = flags_of_load_test())]
     dir: Option<std::path::PathBuf>,
+    // It stands before `cluster`, whose parser removes the values that both read.
+    #[cfg(all(feature = "order", feature = "ops"))]
+    #[command(flatten)]
+    shape: server::Shape,
     #[command(flatten)]
     cluster: LocalClusterFlags,
     /// How long to run, such as 10s [default: until `q` or Ctrl-C]
@@ -122,7 +128,7 @@ fn flags_of_load_test() -> Vec<clap::Id> {
         "reconfigure_at",
         "json",
     ];
-    let shared = LoadFlags::augment_args(LocalClusterFlags::augment_args(clap::Command::new("")));
+    let shared = LoadFlags::augment_args(clap::Command::new(""));
     let shared = shared.get_arguments().map(|flag| flag.get_id().clone());
     shared.chain(own.map(clap::Id::from)).collect()
 }

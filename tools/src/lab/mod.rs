@@ -9,6 +9,7 @@ mod cluster;
 mod cluster_flags;
 mod compare;
 pub mod dev;
+mod drivers;
 mod faults;
 mod followed;
 mod growth;

@@ -47,6 +47,8 @@ pub struct LocalNode {
     pub(super) fault: Option<ProcessFault>,
     /// The fault of its next process.
     pub next_fault: Option<ProcessFault>,
+    /// Further flags of its processes.
+    pub flags: Vec<String>,
     /// Open while the reader of its log pauses.
     paused_log: Option<PipeReader>,
 }
@@ -64,6 +66,7 @@ impl LocalNode {
             last_status: None,
             fault: None,
             next_fault: None,
+            flags: Vec::new(),
             paused_log: None,
         }
     }
@@ -76,6 +79,7 @@ impl LocalNode {
         self.paused_log = paused_log;
         run_node(&mut command, &self.folder)
             .arg("--exit-with-parent")
+            .args(&self.flags)
             .args(first.then_some("--first-start"));
         self.child = Some(spawn(
             command.stdin(Stdio::piped()),

@@ -17,5 +17,6 @@ pub mod newcomer_port;
 mod patient_folder;
 pub(crate) mod replica_setup;
 pub(crate) mod restoration;
+pub(crate) mod role_layout;
 pub(crate) mod salvage;
 pub mod testnet;

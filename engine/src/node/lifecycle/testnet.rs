@@ -27,6 +27,7 @@ use twostep_net::{Address, Carrier};
 use super::backup::Backup;
 use super::durable;
 use super::heritage::Heritage;
+use super::role_layout::RoleLayout;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{
     Admission, Configuration, ConfigurationError, Limits, Member, PROTOCOL_VERSION, Roles,
@@ -36,6 +37,7 @@ use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, chec
 use crate::node::setup::config::{CONFIG_FILE, ConfigError, NodeConfig, config_text};
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
+use crate::node::setup::shared_machine::options_of_node;
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::quorum::FaultModel;
 use crate::types::{Digest, NodeId};
@@ -128,11 +130,7 @@ pub fn nodes_of(mode: FaultModel, f: usize) -> usize {
 /// The roles of `node`, if roles share processes (protocol.md section 2): all nodes accept, and the
 /// first ones also propose and learn.
 pub fn roles_of(mode: FaultModel, f: usize, learners: usize, node: usize) -> Roles {
-    Roles {
-        proposer: mode == FaultModel::Crash || node < mode.proposers(f),
-        acceptor: true,
-        learner: node < learners,
-    }
+    RoleLayout::Shared.roles(mode, f, learners, node)
 }
 
 /// The folder of a node in the folder of a testnet.
@@ -156,13 +154,15 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// Makes the folders of a new cluster in `folder`, and `folder` itself if it does not exist.
 /// Overwrites nothing.
 pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, TestnetError> {
-    create_at(folder, plan, &Heritage::at_version(PROTOCOL_VERSION))
+    let heritage = Heritage::at_version(PROTOCOL_VERSION);
+    create_at(folder, plan, RoleLayout::Shared, &heritage)
 }
 
-/// As [`create`], for a cluster with this heritage.
+/// As [`create`], for a cluster with this layout and heritage.
 pub(crate) fn create_at(
     folder: &Path,
     plan: &TestnetPlan,
+    layout: RoleLayout,
     heritage: &Heritage,
 ) -> Result<Configuration, TestnetError> {
     if plan.clients == 0 || plan.clients > CLIENTS_MAX {
@@ -173,7 +173,7 @@ pub(crate) fn create_at(
     }
     let clients = identities(plan.clients)?.into_iter();
     let clients: Vec<_> = clients.map(|keys| (keys.public(), Some(keys))).collect();
-    create_for(folder, (plan, heritage), &clients)
+    create_for(folder, (plan, layout, heritage), &clients)
 }
 
 /// Refuses a folder that holds a cluster.
@@ -202,10 +202,10 @@ pub(crate) fn check_unused(folder: &Path) -> Result<(), TestnetError> {
 /// As [`create`], for these clients. Those with private keys get folders.
 pub(crate) fn create_for(
     folder: &Path,
-    (plan, heritage): (&TestnetPlan, &Heritage),
+    (plan, layout, heritage): (&TestnetPlan, RoleLayout, &Heritage),
     clients: &[(PublicIdentity, Option<Identity>)],
 ) -> Result<Configuration, TestnetError> {
-    let expected = nodes_of(plan.mode, plan.f);
+    let expected = layout.nodes(plan.mode, plan.f, plan.learners);
     if plan.addresses.len() != expected {
         let found = plan.addresses.len();
         return Err(TestnetError::Number(format!(
@@ -225,8 +225,9 @@ pub(crate) fn create_for(
     let node_keys = identities(expected)?;
     let admin_keys = identities(plan.admins.0)?;
     let public = |keys: &[Identity]| keys.iter().map(Identity::public).collect::<Vec<_>>();
-    let cluster = heritage.given_to(define(
+    let cluster = heritage.given_to(define_in(
         plan,
+        layout,
         &public(&node_keys),
         &Vec::from_iter(clients.iter().map(|(public, _)| *public)),
         public(&admin_keys),
@@ -235,10 +236,7 @@ pub(crate) fn create_for(
     for (node, keys) in configuration.nodes().iter().zip(&node_keys) {
         let folder = node_folder(folder, node);
         write_folder(&folder, keys, &cluster.text())?;
-        let mut options = plan.options.clone();
-        if let Some(ops) = options.ops.as_mut().filter(|ops| ops.port() != 0) {
-            ops.set_port(ops.port().saturating_add(node.0));
-        }
+        let options = options_of_node(&plan.options, node, plan.carrier.transport);
         write_file(
             &folder.join(CONFIG_FILE),
             &config_text(Some(node), &options),
@@ -266,9 +264,19 @@ pub fn define(
     clients: &[PublicIdentity],
     admins: Vec<PublicIdentity>,
 ) -> Result<ClusterFile, TestnetError> {
+    define_in(plan, RoleLayout::Shared, nodes, clients, admins)
+}
+
+fn define_in(
+    plan: &TestnetPlan,
+    layout: RoleLayout,
+    nodes: &[PublicIdentity],
+    clients: &[PublicIdentity],
+    admins: Vec<PublicIdentity>,
+) -> Result<ClusterFile, TestnetError> {
     check_tentative(plan.tentative, plan.mode).map_err(TestnetError::Options)?;
     let members = nodes.iter().enumerate().map(|(node, public)| Member {
-        roles: roles_of(plan.mode, plan.f, plan.learners, node),
+        roles: layout.roles(plan.mode, plan.f, plan.learners, node),
         public: *public,
     });
     let limits = match plan.options.journal_quota_bytes {

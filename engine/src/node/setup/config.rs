@@ -186,7 +186,7 @@ impl NodeConfig {
     /// Reads a node's file and applies the overrides in their order: first the environment, then
     /// the flags.
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeConfig, ConfigError> {
-        let files = NodeFiles::load(path, overrides)?;
+        let mut files = NodeFiles::load(path, overrides)?;
         let (epochs, clusters) = Epochs::load(&files.folder, files.cluster.clone())?;
         let mut cluster = clusters.last().expect("there is the first epoch").clone();
         let (node, identity) = if epochs.is_first() {
@@ -202,6 +202,9 @@ impl NodeConfig {
             .fitted(&cluster.configuration)
             .check(cluster.configuration.limits())
             .map_err(|what| refusal(path, overrides, what))?;
+        if files.options.pin.is_auto() {
+            files.options.rotate_cores(node, cluster.carrier.transport);
+        }
         Ok(NodeConfig {
             folder: files.folder,
             node,

@@ -20,5 +20,6 @@ pub(crate) mod order_only;
 pub(crate) mod own_client;
 pub mod remote_cluster;
 pub mod settings;
+pub(crate) mod shared_machine;
 pub mod tunables;
 pub mod units;

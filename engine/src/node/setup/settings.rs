@@ -71,6 +71,14 @@ impl Cores {
             .get(number.checked_rem(self.cores.len())?)
             .copied()
     }
+
+    pub(super) fn is_auto(&self) -> bool {
+        self.is_auto
+    }
+
+    pub(super) fn as_mut_slice(&mut self) -> &mut [usize] {
+        &mut self.cores
+    }
 }
 
 /// Faults that the journal's disk has when the node starts.

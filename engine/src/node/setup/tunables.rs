@@ -97,7 +97,7 @@ tunables! {
     spin_us: u64 = 0, "US", "How long an event loop polls for work before it sleeps. Raise it only if each node has a dedicated CPU";
     busy_poll: bool = false, "BOOL", "Poll for work continuously instead of sleeping. Use it only if each node has a dedicated CPU";
     lanes: usize [Lanes] = 1, "N", "Number of threads (lanes) that handle connections and verify signatures. Above 1, ordering and execution each get an additional thread. `auto` derives the number from the available CPUs, and is 1 with UDP. Use `auto` with dedicated CPUs, and keep 1 with shared CPUs";
-    pin: Cores = Cores::default(), "CORES", "CPUs to pin threads to, such as `2` or `0,4-7`. They go first to the lanes, then to the ordering thread, then to the execution thread. `auto` uses the CPUs available to the process. Set it only if no other process runs on them";
+    pin: Cores = Cores::default(), "CORES", "CPUs to pin threads to, such as `2` or `0,4-7`. They go first to the lanes, then to the ordering thread, then to the execution thread. `auto` uses the CPUs available to the process. With `auto`, and in a testnet, each node begins at another CPU. Set it only if no other process runs on them";
     faults: bool = false, "BOOL", "Allow fault injection through `fault` requests on the control socket. For tests only";
     clock_offset_ms: i64 = 0, "MS", "Offset to add to the node's clock from startup. A negative value sets the clock back. Requires `faults`; for tests only";
     log_filter: String = "info".to_owned(), "FILTER", "Log level or filter, in the syntax of the `tracing` crate. For example, use `info,twostep_net=debug` to debug network problems";

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::ValueEnum;
 use twostep_bench::__private::{Process, end_all, free_ports, log_to};
 use twostep_crypto::PublicIdentity;
+use twostep_engine::__private::options_of_node;
 use twostep_engine::node::ClientFolder;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::config::{CONFIG_FILE, config_text};
@@ -144,13 +145,17 @@ impl LocalCluster {
         let folder = self.folder.path().join(format!("new-{}", self.newcomers));
         let known = admin_folder(self.folder.path(), 0).join("cluster.toml");
         let keys = ClientFolder::create(&folder, &known)?.identity.public();
+        // Its number is not known yet, so its cores follow those of all earlier nodes.
+        let place = nodes_of(self.config.model, self.config.f) + self.newcomers - 1;
+        let place = NodeId(u16::try_from(place).unwrap_or(u16::MAX));
+        let options = options_of_node(&self.config.options, place, self.config.carrier.transport);
         fs::write(
             folder.join(CONFIG_FILE),
             config_text(
                 None,
                 &NodeOptions {
                     ops: None,
-                    ..self.config.options.clone()
+                    ..options
                 },
             ),
         )

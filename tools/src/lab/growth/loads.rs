@@ -18,7 +18,7 @@ const BATCH: Column = ("operations_per_decree", "operations in a decree");
 
 pub fn keys(config: &GrowthConfig<'_>) -> Result<Growth> {
     let row = |keys: u32| {
-        let mut cluster = LocalCluster::start_ready(&config.cluster, config.interrupt)?;
+        let mut cluster = config.start(&config.cluster)?;
         let load = config.load(&cluster)?;
         let space = KeySpace {
             keys: keys.into(),
@@ -43,7 +43,7 @@ pub fn clients(config: &GrowthConfig<'_>) -> Result<Growth> {
     let row = |count: u16| {
         let mut plan = config.synced();
         plan.clients = count.into();
-        let mut cluster = LocalCluster::start_ready(&plan, config.interrupt)?;
+        let mut cluster = config.start(&plan)?;
         let first = LoadConfig {
             sessions: 1,
             pipeline: 1,
@@ -65,7 +65,7 @@ pub fn nodes(config: &GrowthConfig<'_>) -> Result<Growth> {
     let row = |f: usize| {
         let mut plan = config.synced();
         (plan.f, plan.learners) = (f, plan.model.learners(f));
-        let mut cluster = LocalCluster::start_ready(&plan, config.interrupt)?;
+        let mut cluster = config.start(&plan)?;
         let (load, nodes) = (config.load(&cluster)?, cluster.live().len() as f64);
         measure(config, nodes, &mut cluster, || {
             twostep_bench::run(load, |_| {})

@@ -4,6 +4,7 @@ mod loads;
 mod state;
 mod table;
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use twostep_engine::node::tunables::Durability;
 
 use self::table::Growth;
 use super::cluster::{LocalCluster, LocalClusterConfig};
+use super::drivers::Drivers;
 use super::load::{of_client, report_lines};
 use super::pages;
 use crate::interrupt::Interrupt;
@@ -30,6 +32,8 @@ pub struct GrowthConfig<'a> {
     pub state_mb_max: u64,
     pub interrupt: &'a Interrupt,
     pub stop: StopFlag,
+    /// Those of all clusters so far.
+    pub drivers: RefCell<Drivers>,
 }
 
 /// Prints each table as soon as it is measured, or all of them as one line of JSON.
@@ -56,8 +60,13 @@ pub fn run(config: &GrowthConfig<'_>, json: bool, report: Option<&Path>) -> Resu
         page.tables.push(growth.table());
         page.charts.extend(growth.charts());
     }
+    let drivers = config.drivers.take();
+    page.about += &format!(" The nodes use {}.", drivers.in_words());
     if json {
+        fields.insert("driver".to_owned(), drivers.names().into());
         print_line!("{}", Value::Object(fields));
+    } else {
+        print_line!("{}", drivers.line());
     }
     if let Some(file) = report {
         pages::write(&page, file)?;
@@ -66,6 +75,12 @@ pub fn run(config: &GrowthConfig<'_>, json: bool, report: Option<&Path>) -> Resu
 }
 
 impl GrowthConfig<'_> {
+    fn start(&self, plan: &LocalClusterConfig) -> Result<LocalCluster> {
+        let cluster = LocalCluster::start_ready(plan, self.interrupt)?;
+        self.drivers.borrow_mut().add(cluster.drivers());
+        Ok(cluster)
+    }
+
     /// A cluster with journals, as `testnet` makes it.
     fn synced(&self) -> LocalClusterConfig {
         let mut cluster = self.cluster.clone();

@@ -48,7 +48,7 @@ pub fn sizes(config: &GrowthConfig<'_>) -> Result<Growth> {
 fn row(config: &GrowthConfig<'_>, mb: u64) -> Result<Vec<f64>> {
     let mut plan = config.synced();
     plan.options.state = StateForm::Disk;
-    let cluster = &mut LocalCluster::start_ready(&plan, config.interrupt)?;
+    let cluster = &mut config.start(&plan)?;
     let space = KeySpace {
         keys: mb * 1_000_000 / PUT_BYTES,
         reads_per_cent: 0,

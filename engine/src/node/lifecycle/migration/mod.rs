@@ -28,6 +28,7 @@ use self::sessions::Sessions;
 use super::backup::BACKUP_FOLDER;
 use super::first_state::{self, FirstStateWriter};
 use super::format2_requests;
+use super::role_layout::RoleLayout;
 use super::testnet::{self, TestnetError, TestnetPlan};
 use crate::configuration::{Configuration, PROTOCOL_VERSION};
 use crate::node::lifecycle::heritage::Heritage;
@@ -107,7 +108,8 @@ pub fn migrate(
         plan.keep_sizes(&folders.cluster.limits);
         plan.backup = Some(root);
         let heritage = Heritage::at_version(PROTOCOL_VERSION);
-        let configuration = testnet::create_for(new, (plan, &heritage), &folders.clients)?;
+        let cluster = (&*plan, RoleLayout::Shared, &heritage);
+        let configuration = testnet::create_for(new, cluster, &folders.clients)?;
         for node in configuration.learners().iter() {
             let copy = testnet::node_folder(new, node).join(BACKUP_FOLDER);
             first_state::copy(&part, &copy).map_err(cannot(&copy, "write"))?;

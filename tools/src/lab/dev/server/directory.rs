@@ -1,16 +1,20 @@
 //! The data directory of the development server. It has the layout of `twostep testnet`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use twostep_bench::__private::free_ports;
+use twostep_engine::node::NodeOptions;
 use twostep_engine::node::config::CONFIG_FILE;
-use twostep_engine::node::testnet::client_folder;
+use twostep_engine::node::testnet::{client_folder, nodes_of};
 use twostep_net::Transport;
 
+use super::options::Options;
 use crate::interrupt::Interrupt;
+use crate::lab::dev::DevArgs;
 use crate::lab::process::own_command;
 
 /// The nodes keep their ports across restarts. Temporary clusters use lower ports, and outgoing
@@ -22,24 +26,38 @@ pub struct Directory {
     /// Deletes a temporary directory, also after a second Ctrl-C.
     cleanup: Option<Interrupt>,
     lock: File,
+    /// Whether this process has created the cluster.
+    is_new: bool,
 }
 
 impl Directory {
-    /// Opens the cluster in `path`, or creates one if the directory is empty or absent.
-    pub fn open(path: Option<&Path>, interrupt: &Interrupt) -> Result<Directory> {
+    /// Opens the cluster in `--dir`, or creates one if the directory is empty or absent.
+    pub fn open(args: &DevArgs, options: &Options, interrupt: &Interrupt) -> Result<Directory> {
+        let path = args.dir.as_deref();
         let cleanup = path.is_none().then(|| interrupt.clone());
         let path = path.map_or_else(|| temporary(interrupt), |path| Ok(path.to_owned()))?;
         let shown = path.display().to_string();
         let lock = fs::create_dir_all(&path)
             .and_then(|()| File::open(&path))
             .with_context(|| format!("cannot use {shown} as a directory"))?;
-        let directory = Directory {
+        let mut directory = Directory {
             path,
             cleanup,
             lock,
+            is_new: false,
         };
-        directory.prepare().context(shown)?;
+        directory.prepare(args, options).context(shown)?;
         Ok(directory)
+    }
+
+    /// Deletes a new cluster whose nodes did not start. It has served nobody, and its saved options
+    /// would make the next start fail, too.
+    pub fn discard_if_new(&self) {
+        for kind in ["node", "client", "admin"].iter().filter(|_| self.is_new) {
+            for (_, path) in self.members(kind).unwrap_or_default() {
+                let _ = fs::remove_dir_all(path);
+            }
+        }
     }
 
     pub fn path(&self) -> &Path {
@@ -69,7 +87,7 @@ impl Directory {
         Ok(members)
     }
 
-    fn prepare(&self) -> Result<()> {
+    fn prepare(&mut self, args: &DevArgs, options: &Options) -> Result<()> {
         match self.lock.try_lock() {
             Err(TryLockError::WouldBlock) => {
                 bail!("another `twostep dev` uses this directory; stop it, or choose another --dir")
@@ -78,7 +96,7 @@ impl Directory {
         }
         let nodes = self.members("node")?;
         if nodes.is_empty() {
-            return self.create();
+            return self.create(args, options);
         }
         ensure!(
             nodes.iter().any(|(_, node)| only_orders(node)),
@@ -92,7 +110,7 @@ impl Directory {
     }
 
     /// Runs `testnet`, so that developers get the defaults that they will deploy.
-    fn create(&self) -> Result<()> {
+    fn create(&mut self, args: &DevArgs, options: &Options) -> Result<()> {
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             ensure!(
@@ -100,14 +118,28 @@ impl Directory {
                 "this directory contains {name:?} but no cluster; choose a new or empty --dir"
             );
         }
-        let base_port = free_ports(NODE_PORTS, 4, Transport::Tcp)?.start;
+        let cluster = args.cluster.config(NodeOptions::default())?;
+        let (nodes, carrier) = (nodes_of(cluster.model, cluster.f), cluster.carrier);
+        let base_port = free_ports(NODE_PORTS, nodes, carrier.transport)?.start;
+        let mut shape = BTreeSet::from_iter(args.shape.flags());
+        if carrier.transport == Transport::Udp {
+            // The default of `testnet` suits a real network.
+            shape.insert(format!("--mtu={}", carrier.mtu));
+        }
         let created = own_command()?
             .args(["testnet", "--order", "--clients", "3", "--dir", "."])
             .arg(format!("--base-port={base_port}"))
+            .args(shape)
+            .args(options.flags_to_save())
             .current_dir(&self.path)
             .output()?;
         let why = String::from_utf8_lossy(&created.stderr);
-        ensure!(created.status.success(), "{}", why.trim());
+        ensure!(
+            created.status.success(),
+            "{}",
+            why.trim().trim_start_matches("twostep: ")
+        );
+        self.is_new = true;
         Ok(())
     }
 }

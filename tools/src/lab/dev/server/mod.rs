@@ -4,6 +4,8 @@
 
 mod directory;
 mod nodes;
+mod options;
+mod shape;
 mod view;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -24,6 +26,8 @@ use twostep_engine::node::ops::Recent;
 
 use self::directory::Directory;
 use self::nodes::Nodes;
+use self::options::Options;
+pub use self::shape::Shape;
 use self::view::Viewer;
 use super::gateway::Gateway;
 use super::{DevArgs, page};
@@ -42,11 +46,13 @@ pub fn run(args: &DevArgs) -> Result<()> {
     let page_address = args.page.unwrap_or_else(|| page_beside(gateway_address));
     check_free(gateway_address, "--port")?;
     check_free(page_address, "--page")?;
+    let options = Options::new(&args.cluster.tunables)?;
 
     let interrupt = Interrupt::install()?;
-    let directory = Directory::open(args.dir.as_deref(), &interrupt)?;
-    let mut nodes = Nodes::start(directory.members("node")?)?;
-    nodes.wait_ready(&interrupt)?;
+    let directory = Directory::open(args, &options, &interrupt)?;
+    let nodes = Nodes::start(&directory, &args.shape, &options)
+        .and_then(|mut nodes| nodes.wait_ready(&interrupt).map(|()| nodes))
+        .inspect_err(|_| directory.discard_if_new())?;
     if interrupt.is_raised() {
         return Ok(());
     }
@@ -56,6 +62,9 @@ pub fn run(args: &DevArgs) -> Result<()> {
 
     let screen = Screen::open(true);
     print_commands(&screen, &directory, &gateway.address);
+    if let Some(lines) = nodes.in_words() {
+        screen.whole_line(&lines);
+    }
     page::announce(url, &screen, !args.no_browser);
     if screen.has_keys() {
         screen.line(KEYS);

@@ -1,57 +1,83 @@
 //! The node processes of the development server. A developer may kill any number of them, to see
 //! how an application copes with an outage.
 
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use twostep_bench::__private::end_all;
+use twostep_engine::node::ClusterFile;
 use twostep_engine::node::overview::Overview;
 use twostep_engine::node::status::NodeStatus;
 use twostep_engine::types::NodeId;
 
+use super::directory::Directory;
+use super::options::Options;
+use super::shape::{self, Shape};
 use crate::interrupt::Interrupt;
+use crate::lab::drivers::Drivers;
 use crate::lab::faults::list;
 use crate::lab::process::LocalNode;
 
 /// A node replays its journal before it answers.
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// After this time, the server no longer waits for a last node that does not take part.
+/// After this time, the server no longer waits for the last f nodes.
 const ALL_READY_WITHIN: Duration = Duration::from_secs(10);
 const STOP_WITHIN: Duration = Duration::from_secs(8);
 
 pub struct Nodes {
     all: Vec<LocalNode>,
+    /// The newest epoch that a node knew at the start. None if no node has usable files.
+    cluster: Option<ClusterFile>,
     /// The last node that exited although no key had killed it.
     exited: Option<NodeId>,
 }
 
 impl Nodes {
-    pub fn start(directories: Vec<(u16, PathBuf)>) -> Result<Nodes> {
-        let node = |(number, path)| LocalNode::new(NodeId(number), String::new(), path);
+    /// Starts no node unless the flags fit the cluster.
+    pub fn start(directory: &Directory, shape: &Shape, options: &Options) -> Result<Nodes> {
+        let (mut all, mut known) = (Vec::new(), Vec::new());
+        for (number, path) in directory.members("node")? {
+            let mut node = LocalNode::new(NodeId(number), String::new(), path);
+            if let Some(config) = options.load(&node.folder)? {
+                node.flags = options.flags_of(&config);
+                known.push(config.cluster);
+            }
+            all.push(node);
+        }
+        let cluster = known
+            .into_iter()
+            .max_by_key(|one| one.configuration.epoch());
+        if let Some(cluster) = &cluster {
+            shape.check(cluster)?;
+        }
         let mut nodes = Nodes {
-            all: directories.into_iter().map(node).collect(),
+            all,
+            cluster,
             exited: None,
         };
         nodes.restart()?;
         Ok(nodes)
     }
 
-    /// Waits until the cluster orders, or for an interrupt. One node may fail to start.
+    /// Waits until the cluster orders, or for an interrupt. Up to f nodes may fail to start.
     pub fn wait_ready(&mut self, interrupt: &Interrupt) -> Result<()> {
+        let f = self.cluster.as_ref().map_or(1, |one| one.configuration.f());
         let began = Instant::now();
         while !interrupt.is_raised() {
             for exit in self.reap()? {
-                if self.down().len() > 1 {
+                if self.down().len() > f {
                     return Err(exit);
                 }
                 print_notice!("twostep: {exit}");
             }
             let statuses = self.statuses();
             let ordering = statuses.iter().filter(|status| status.orders).count();
-            let may_lack = !self.down().is_empty() || began.elapsed() > ALL_READY_WITHIN;
-            if ordering > 0 && ordering + usize::from(may_lack) >= self.all.len() {
+            let may_lack = match began.elapsed() > ALL_READY_WITHIN {
+                true => f,
+                false => self.down().len(),
+            };
+            if ordering > 0 && ordering + may_lack >= self.all.len() {
                 break;
             }
             ensure!(
@@ -63,6 +89,12 @@ impl Nodes {
             thread::sleep(Duration::from_millis(20));
         }
         Ok(())
+    }
+
+    /// The mode, the transport, and the drivers that the nodes have reported.
+    pub fn in_words(&self) -> Option<String> {
+        let drivers = Drivers::of(self.all.iter().filter_map(|node| node.last_status.as_ref()));
+        Some(shape::in_words(self.cluster.as_ref()?, &drivers))
     }
 
     /// One line that changes only when a node or the leader does.
