@@ -25,9 +25,9 @@ pub struct NewTestnetArgs {
     /// `twostep cluster set retention=…`
     #[arg(long)]
     order: bool,
-    /// Make the learners further nodes that do not vote, so that no acceptor runs the state machine.
-    /// This is the architecture of "Fast Byzantine Paxos". Use it to keep an expensive or untrusted
-    /// state machine away from the agreement. It turns --tentative off
+    /// In mode fab or crash: make learners and acceptors separate nodes, so that no acceptor runs the
+    /// state machine. This is the architecture of "Fast Byzantine Paxos". Use it to run the
+    /// acceptors on small machines. It turns --tentative off
     #[arg(long)]
     separate_learners: bool,
     #[command(flatten)]
@@ -231,15 +231,11 @@ impl TestnetArgs {
             self.f,
             configuration.clients().iter().count() - self.admins
         );
-        if let first @ 1.. = configuration
-            .learners()
-            .iter()
-            .next()
-            .map_or(0, |node| node.0)
-        {
+        if configuration.acceptors().len() < nodes {
+            let learners = plan.learners;
             print_line!(
-                "nodes 0 to {} are the acceptors, nodes {first} to {} the learners",
-                first - 1,
+                "nodes 0 to {} are the learners, nodes {learners} to {} the acceptors",
+                learners - 1,
                 nodes - 1
             );
         }

@@ -11,7 +11,7 @@ use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::__private::awaited_learners;
 use twostep_engine::client::Cluster;
 use twostep_engine::clients::Admins;
-use twostep_engine::configuration::{Configuration, Origin, Roles, Successor};
+use twostep_engine::configuration::{Configuration, Member, Origin, Successor};
 use twostep_engine::execution::safe_change;
 use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClusterFile, roles_in_words};
@@ -276,8 +276,7 @@ pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
     for new in add {
         next.add(&mut nodes, new.keys, new.address.to_string());
     }
-    next.assign_roles(now, nodes);
-    keep_learners_separate(now, &mut next);
+    assign_roles(&mut next, now, nodes);
     let busy = next.members.iter().filter(|member| member.is_present());
     let idle = nodes.len() - busy.count();
     if idle > 0 {
@@ -355,11 +354,29 @@ pub fn confirm() -> Result<()> {
     }
 }
 
-/// Mode `crash` lets each node propose, but a learner that was kept out of the agreement stays out.
-fn keep_learners_separate(now: &Configuration, next: &mut Successor) {
-    for (before, member) in now.members().iter().zip(&mut next.members) {
-        if before.roles == Roles::LEARNER && member.roles.learner && !member.roles.acceptor {
-            member.roles.proposer = false;
-        }
+/// Gives out the roles. `Successor::assign_roles` lets acceptors propose. But where no acceptor
+/// learns, the learners must propose, because only they can lead an idle order to the end of an epoch.
+fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
+    let leader = next.first_leader;
+    next.assign_roles(now, nodes);
+    let is_shared = |member: &Member| member.roles.acceptor && member.roles.learner;
+    if next.model == FaultModel::Lean || next.members.iter().any(is_shared) {
+        return;
     }
+    let learners = next.members.iter().filter(|member| member.roles.learner);
+    let mut lacking = next
+        .model
+        .proposers(next.f)
+        .saturating_sub(learners.count());
+    for roles in next.members.iter_mut().map(|member| &mut member.roles) {
+        let is_needed = roles.acceptor && lacking > 0;
+        lacking -= usize::from(is_needed);
+        roles.proposer = roles.learner || is_needed || roles.proposer && !roles.acceptor;
+    }
+    // A new node has no state yet, so it does not begin.
+    let staying = next.staying(now);
+    let learns = |node: &NodeId| next.members[usize::from(node.0)].roles.learner;
+    let candidates = staying.iter().filter(learns);
+    let first = candidates.min_by_key(|node| *node != leader);
+    next.first_leader = first.unwrap_or(next.first_leader);
 }

@@ -8,9 +8,11 @@ use crate::quorum::FaultModel;
 pub enum RoleLayout {
     /// All nodes accept, and the first ones also propose and learn.
     Shared,
-    /// The acceptors come first, and the learners are further nodes. This separates agreement from
-    /// execution, as section 1 of "Fast Byzantine Paxos" does. Proposers stay acceptors, which mode
-    /// `lean` requires.
+    /// The learners come first, and the acceptors are further nodes. This separates agreement from
+    /// execution, as section 1 of "Fast Byzantine Paxos" does.
+    ///
+    /// The learners propose. Only they know that an idle order needs decrees, for example to reach
+    /// the end of its epoch. If no proposer learned, a change of the nodes would wait for traffic.
     SeparateLearners,
 }
 
@@ -19,19 +21,30 @@ impl RoleLayout {
     pub fn nodes(self, mode: FaultModel, f: usize, learners: usize) -> usize {
         match self {
             RoleLayout::Shared => mode.acceptors(f),
-            RoleLayout::SeparateLearners => mode.acceptors(f) + learners,
+            RoleLayout::SeparateLearners => learners + mode.acceptors(f),
         }
     }
 
-    pub(super) fn roles(self, mode: FaultModel, f: usize, learners: usize, node: usize) -> Roles {
-        let is_shared = self == RoleLayout::Shared;
-        if !is_shared && node >= mode.acceptors(f) {
-            return Roles::LEARNER;
+    pub(super) fn check(self, mode: FaultModel) -> Result<(), String> {
+        if self == RoleLayout::SeparateLearners && mode == FaultModel::Lean {
+            return Err("mode lean cannot have separate learners: its leader must be an acceptor, and only a leader that learns can finish a change of an idle cluster; choose mode fab or crash".to_owned());
         }
-        Roles {
-            proposer: mode == FaultModel::Crash || node < mode.proposers(f),
-            acceptor: true,
-            learner: is_shared && node < learners,
+        Ok(())
+    }
+
+    pub(super) fn roles(self, mode: FaultModel, f: usize, learners: usize, node: usize) -> Roles {
+        let (learner, is_needed) = (node < learners, node < mode.proposers(f));
+        match self {
+            RoleLayout::Shared => Roles {
+                proposer: is_needed || mode == FaultModel::Crash,
+                acceptor: true,
+                learner,
+            },
+            RoleLayout::SeparateLearners => Roles {
+                proposer: is_needed || learner,
+                acceptor: !learner,
+                learner,
+            },
         }
     }
 }

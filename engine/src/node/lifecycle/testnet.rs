@@ -205,6 +205,7 @@ pub(crate) fn create_for(
     (plan, layout, heritage): (&TestnetPlan, RoleLayout, &Heritage),
     clients: &[(PublicIdentity, Option<Identity>)],
 ) -> Result<Configuration, TestnetError> {
+    layout.check(plan.mode).map_err(TestnetError::Options)?;
     let expected = layout.nodes(plan.mode, plan.f, plan.learners);
     if plan.addresses.len() != expected {
         let found = plan.addresses.len();
