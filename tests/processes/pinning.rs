@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use rustix::process::Signal;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use twostep_bench::__private::Process;
 
@@ -58,7 +57,7 @@ fn wait_spread(below: &Path, cores: &[usize]) {
 
 /// Also ends the children of a launcher, and waits for that.
 fn stop(launcher: Process, below: &Path) {
-    launcher.signal(Signal::KILL);
+    drop(launcher);
     eventually("all end", || processes_of(below).is_empty().then_some(()));
 }
 
@@ -72,7 +71,7 @@ fn each_launcher_spreads_its_nodes_over_a_list_of_cores() {
         "bench --rate 10",
         "dev --rate 10",
         "dev --order --port 0",
-        "chaos",
+        "chaos --only kill-all",
     ] {
         let (mut command, folder) = in_folder(&format!("{launcher} {pin}"));
         let launcher = Process::spawn(&mut command).unwrap();

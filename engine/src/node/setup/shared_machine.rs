@@ -38,7 +38,7 @@ impl NodeOptions {
 /// places, they move on by one. Otherwise all order loops could share a core.
 fn first_place(node: usize, loops: usize, cores: usize) -> usize {
     let step = loops % cores;
-    let period = (1..cores).find(|nodes| nodes * step % cores == 0);
+    let period = (1..cores).find(|nodes| (nodes * step).is_multiple_of(cores));
     let period = period.unwrap_or(cores);
     (node * step + node / period % (cores / period)) % cores
 }
