@@ -101,7 +101,7 @@ pub mod __private {
     pub use crate::public_pages::size_probe::{LargePackets, probe_large_packets};
     pub use crate::public_pages::source::PageSource;
     use crate::queue::{SendError, Sender};
-    pub use crate::race::{first_to_answer, race};
+    pub use crate::race::{ADDRESSES_MAX, first_to_answer, race};
 
     /// Which memory gets transparent huge pages.
     pub mod huge_pages {

@@ -11,18 +11,22 @@ use crate::pinning::spawn_thread;
 
 /// The next address gets its attempt after this time, or as soon as an attempt fails.
 pub(crate) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Most addresses of a name that are tried together. A faulty node can announce a name with thousands.
+pub const ADDRESSES_MAX: usize = 8;
 
-/// The result of the first attempt that succeeds. If all fail, the error is that of an address that
-/// answered, if one did. Each attempt must end by itself: the losers go on in the background.
+/// The result of the first attempt that succeeds. If all fail, a time-out counts before a refusal:
+/// the node may serve only the slow address, and callers then wait longer. Each attempt must end by
+/// itself, because the losers go on in the background.
 pub fn first_to_answer<T: Send + 'static>(
-    addresses: Vec<SocketAddr>,
+    mut addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<T> {
+    addresses.truncate(ADDRESSES_MAX);
     race(addresses, attempt).map_err(|errors| {
         let telling = errors.into_iter().min_by_key(|error| match error.kind() {
             ErrorKind::InvalidData => 0,
-            ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => 1,
-            ErrorKind::TimedOut => 2,
+            ErrorKind::TimedOut => 1,
+            ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => 2,
             _ => 3,
         });
         telling.unwrap_or_else(|| io::Error::new(ErrorKind::NotFound, "it has no address"))
@@ -98,15 +102,30 @@ mod tests {
     }
 
     #[test]
-    fn the_error_is_that_of_the_address_that_answered() {
+    fn a_time_out_counts_before_a_refusal_and_that_before_a_missing_route() {
         let kinds = [
             ErrorKind::NetworkUnreachable,
             ErrorKind::ConnectionRefused,
             ErrorKind::TimedOut,
         ];
-        let addresses = (0..3).map(|port| ([127, 0, 0, 1], port).into()).collect();
         let fail = move |at: SocketAddr| Err::<(), _>(kinds[usize::from(at.port())].into());
-        let error = first_to_answer(addresses, fail).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+        let error = |count| first_to_answer(addresses(count), fail).unwrap_err();
+        assert_eq!(error(3).kind(), ErrorKind::TimedOut);
+        assert_eq!(error(2).kind(), ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn only_the_first_addresses_of_a_long_list_get_a_thread() {
+        let (tried, all_tried) = channel();
+        let refuse = move |at| {
+            tried.send(at).unwrap();
+            Err::<(), _>(ErrorKind::ConnectionRefused.into())
+        };
+        first_to_answer(addresses(1000), refuse).unwrap_err();
+        assert_eq!(all_tried.iter().count(), 8);
+    }
+
+    fn addresses(count: u16) -> Vec<SocketAddr> {
+        Vec::from_iter((0..count).map(|port| ([127, 0, 0, 1], port).into()))
     }
 }

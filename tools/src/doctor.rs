@@ -237,12 +237,20 @@ fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcom
         "{address} leads to node {found}, so there is no link. Correct the cluster file"
     );
     let answering = addresses::answering(address, carrier.transport)?;
-    packet_sizes(
-        answering,
-        carrier,
-        took,
-        &format!("{address} answers in {took:.1?}"),
-    )
+    let words = format!("{address} answers in {took:.1?}");
+    let mut fine = None;
+    for at in &answering {
+        let place = if answering.len() > 1 {
+            format!(" at {at}")
+        } else {
+            String::new()
+        };
+        match packet_sizes(*at, carrier, took, &format!("{words}{place}"))? {
+            outcome @ Fine(_) => fine = fine.or(Some(outcome)),
+            other => return Ok(other),
+        }
+    }
+    Ok(fine.expect("an address has answered"))
 }
 
 /// Sends the largest packets of a link to a node that has answered in `took`, and awaits their echo.

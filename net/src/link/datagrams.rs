@@ -108,7 +108,7 @@ impl Link {
         true
     }
 
-    /// Queues a small and a large probe if they are due. Returns whether they are.
+    /// Queues a large and a small probe if they are due. Returns whether they are.
     pub fn probe_size(&mut self, now: Instant) -> bool {
         let (State::Up(session), Some(datagrams)) = (&mut self.state, &mut self.datagrams) else {
             return false;
@@ -117,8 +117,8 @@ impl Link {
         let is_due = length > PACKET_BYTES_MIN && datagrams.size_probe.take_due(now);
         if is_due {
             let (sealer, out) = (&mut session.sealer, &mut datagrams.control);
-            sealer.push_control(out, PacketKind::Proof, &[PROBE]);
             sealer.push_padded(out, PacketKind::Proof, &[PROBE], length);
+            sealer.push_control(out, PacketKind::Proof, &[PROBE]);
         }
         is_due
     }

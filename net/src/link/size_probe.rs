@@ -5,7 +5,7 @@
 //! answer    header of kind Proof | 2 if the probe was small, 3 if it was large
 //! ```
 //!
-//! While a link sends much, it sends a small and a large probe once a second. If several small ones
+//! While a link sends much, it sends a large and a small probe once a second. If several small ones
 //! are answered and no large one, the path is *narrow*: the link then sends at most
 //! [`PACKET_BYTES_MIN`] bytes per datagram, until a large probe is answered again. Each side judges
 //! its own direction.
@@ -22,17 +22,19 @@ pub(super) const SMALL_ARRIVED: u8 = 2;
 pub(super) const LARGE_ARRIVED: u8 = 3;
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// This many small probes are answered when six large ones have failed in a row. With 5 % loss in
-/// each direction, chance does that once in a million probes.
-const SMALL_ANSWERS_MAX: u8 = 7;
+/// A path is narrow once this many large probes have failed in a row. With 5 % loss in each
+/// direction, chance does that once in a million probes.
+const FAILURES_MAX: u8 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct SizeProbe {
     probed_at: Option<Instant>,
     /// Whether a write since the last probe could have filled a large datagram.
     has_sent_much: bool,
-    /// How many small probes were answered since the last large one.
-    small_answers: u8,
+    /// Whether the last answer was that of a large probe.
+    has_large_arrived: bool,
+    /// How many small probes in a row were answered without the large one before them.
+    failures: u8,
     /// Whether the last probe has raised a doubt that the next one should settle soon.
     is_in_doubt: bool,
     was_reported: bool,
@@ -43,7 +45,8 @@ impl SizeProbe {
         self.has_sent_much |= bytes > PACKET_BYTES_MIN;
     }
 
-    /// Whether to send both probes now. The small one leaves first.
+    /// Whether to send both probes now. The large one leaves first: a full queue drops the later of
+    /// two packets, and congestion must not look like a narrow path.
     pub fn take_due(&mut self, now: Instant) -> bool {
         let is_time = self.probed_at.is_none_or(|at| now >= at + PROBE_EVERY);
         let is_due = self.is_in_doubt || is_time && self.has_sent_much;
@@ -55,16 +58,17 @@ impl SizeProbe {
     }
 
     pub fn on_answer(&mut self, was_large: bool) {
-        self.small_answers = if was_large {
+        let follows_large = std::mem::replace(&mut self.has_large_arrived, was_large);
+        self.failures = if was_large || follows_large {
             0
         } else {
-            SMALL_ANSWERS_MAX.min(self.small_answers + 1)
+            FAILURES_MAX.min(self.failures + 1)
         };
-        self.is_in_doubt = !was_large && !self.is_narrow();
+        self.is_in_doubt = self.failures > 0 && !self.is_narrow();
     }
 
     pub fn is_narrow(&self) -> bool {
-        self.small_answers == SMALL_ANSWERS_MAX
+        self.failures == FAILURES_MAX
     }
 
     /// True once per link, so that a peer cannot fill the log.

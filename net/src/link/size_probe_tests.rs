@@ -75,6 +75,17 @@ fn random_loss_shrinks_nothing() {
 }
 
 #[test]
+fn a_queue_that_takes_only_the_first_of_two_probes_shrinks_nothing() {
+    let (mut path, mut probes) = (Path::new(local(1, 9), local(2, 9)), 0);
+    let largest = path.run(200, |datagram| {
+        let is_probe = Header::read(datagram).kind == 2 && datagram.get(32) == Some(&1);
+        probes += usize::from(is_probe);
+        !is_probe || probes % 2 == 1
+    });
+    assert_eq!((largest, probes), (DATAGRAM_BYTES, 20));
+}
+
+#[test]
 fn a_peer_that_ignores_probes_gets_full_datagrams_and_two_probes_a_second() {
     let (mut path, mut probes) = (Path::new(local(1, 9), local(2, 9)), 0);
     let largest = path.run(200, |datagram| {
@@ -104,5 +115,5 @@ fn the_bytes_of_probes_and_answers_are_pinned() {
         true
     });
     let large = [&[1][..], &[0; 1439]].concat();
-    assert_eq!(bodies, [vec![1], large, vec![2], vec![3]]);
+    assert_eq!(bodies, [large, vec![1], vec![3], vec![2]]);
 }

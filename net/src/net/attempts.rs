@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use crate::link::LinkId;
+use crate::race::ADDRESSES_MAX;
 
 #[derive(Default)]
 pub(super) struct Attempts {
@@ -23,10 +24,11 @@ pub(super) struct Attempts {
 impl Attempts {
     /// The addresses take turns at the front, in case one of them makes links that do not last.
     pub fn begin_round(&mut self, addresses: &[SocketAddr]) {
-        self.failures.retain(|addr, _| addresses.contains(addr));
         let (back, front) = addresses.split_at(self.rounds % addresses.len());
-        let all = front.iter().chain(back).copied();
-        self.untried = all.filter(|addr| !self.is_in_flight(*addr)).collect();
+        let round = front.iter().chain(back).copied().take(ADDRESSES_MAX);
+        self.failures
+            .retain(|failed, _| round.clone().any(|addr| addr == *failed));
+        self.untried = round.filter(|addr| !self.is_in_flight(*addr)).collect();
         self.rounds = self.rounds.wrapping_add(1);
     }
 
@@ -95,5 +97,19 @@ mod tests {
         assert_eq!(both, "silent; refused");
         attempts.begin_round(&[living]);
         assert_eq!(attempts.note_failure(living, "again".to_owned()), "again");
+    }
+
+    #[test]
+    fn a_name_with_very_many_addresses_costs_a_bounded_round() {
+        let all = Vec::from_iter((0..1000).map(|port| SocketAddr::from(([127, 0, 0, 1], port))));
+        let mut attempts = Attempts::default();
+        for round in 0..20 {
+            attempts.begin_round(&all);
+            assert_eq!(attempts.untried, &all[round..round + 8]);
+            while let Some(addr) = attempts.next_address() {
+                attempts.note_failure(addr, addr.to_string());
+            }
+            assert_eq!(attempts.failures.len(), 8);
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! the dialler can ask for those, and it may have been the receiver. So it asks after each link that
 //! has timed out, or that was reset after a silence.
 //!
-//! An outage of the path looks the same. It then costs the next link some more headers.
+//! An outage of the path or of the peer looks the same. It then costs the next link some more headers.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -71,6 +71,9 @@ impl Net {
         // Clients have no entry among the peers, so they cannot fill this table.
         if has_stalled && !self.datagrams && self.peers.contains_key(&party) {
             self.stalled_at.insert(party, self.now);
+            tracing::info!(
+                "the link to {party} has stalled, so the next one asks for segments of {SMALL_SEGMENT_BYTES} bytes"
+            );
         }
     }
 

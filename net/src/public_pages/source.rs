@@ -29,6 +29,10 @@ impl PageSource {
         self.addresses[0]
     }
 
+    pub fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
     /// As [`read`](super::read), with `patience` for each address. Only the first address that
     /// answers is asked for the rest of a long page.
     pub fn read(&mut self, page: u32, note: &[u8], patience: Duration) -> io::Result<Vec<u8>> {

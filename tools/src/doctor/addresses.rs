@@ -2,16 +2,19 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use twostep_engine::__private::loopback_warning;
 use twostep_engine::node::{NodeConfig, control};
-use twostep_net::__private::{PageSource, is_local, listen_addresses};
+use twostep_net::__private::{ADDRESSES_MAX, PageSource, is_local, listen_addresses};
 use twostep_net::{Address, Transport, public_pages};
 
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A node answers for a page that it lacks, too, and that answer is short.
-const NO_PAGE: u32 = u32::MAX;
+/// A node answers for a page that it lacks, too, and that answer is short. Pages have numbers near
+/// both ends of the range.
+const NO_PAGE: u32 = 1 << 30;
+const OTHERS_PATIENCE_MIN: Duration = Duration::from_millis(500);
 
 /// A warning if others cannot reach the node at its own address.
 pub fn own_name(config: &NodeConfig) -> Option<String> {
@@ -34,14 +37,28 @@ pub fn own_name(config: &NodeConfig) -> Option<String> {
     })
 }
 
-/// The address of a peer's name at which it answers.
-pub fn answering(peer: &Address, transport: Transport) -> io::Result<SocketAddr> {
+/// The addresses of a peer's name at which it answers, at least one. A link may take any of them.
+pub fn answering(peer: &Address, transport: Transport) -> io::Result<Vec<SocketAddr>> {
     if let Address::Socket(only) = peer {
-        return Ok(*only);
+        return Ok(vec![*only]);
     }
     let mut source = PageSource::resolve(peer, transport)?;
+    let begun = Instant::now();
     source.read(NO_PAGE, &[], PATIENCE)?;
-    Ok(source.address())
+    let patience = OTHERS_PATIENCE_MIN + 2 * begun.elapsed();
+    let answers = |at: SocketAddr| {
+        let is_first = at == source.address();
+        (is_first || public_pages::read(at, transport, NO_PAGE, &[], patience).is_ok())
+            .then_some(at)
+    };
+    Ok(thread::scope(|scope| {
+        let all = source.addresses().iter().take(ADDRESSES_MAX);
+        let asked = Vec::from_iter(all.map(|at| scope.spawn(|| answers(*at))));
+        let answered = asked
+            .into_iter()
+            .map(|one| one.join().expect("a read does not panic"));
+        answered.flatten().collect()
+    }))
 }
 
 /// No other machine dials a loopback address, and a foreign one may be that of a proxy.
