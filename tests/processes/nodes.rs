@@ -233,15 +233,14 @@ fn a_node_that_is_cut_off_says_once_that_it_suspects_the_leader() {
     }
     // The leader is late, so the client tells all nodes of its call. Node 3 learns no answer.
     testnet.signal(0, Signal::STOP);
+    let suspicions = || testnet.log(3).matches("suspects the leader").count();
     thread::scope(|scope| {
         let call = scope.spawn(|| testnet.answer("incr n"));
-        thread::sleep(Duration::from_secs(1));
+        eventually("node 3 suspects the leader", || {
+            (suspicions() > 0).then_some(())
+        });
         testnet.signal(0, Signal::CONT);
         assert_eq!(call.join().unwrap(), "1\n");
-    });
-    let suspicions = || testnet.log(3).matches("suspects the leader").count();
-    eventually("node 3 suspects the leader", || {
-        (suspicions() > 0).then_some(())
     });
     thread::sleep(Duration::from_secs(2));
     assert_eq!(suspicions(), 1, "T0 is 200 ms");

@@ -44,9 +44,10 @@ impl Apart {
     }
 
     /// Kills and restarts an acceptor, the leader, a learner, and then one of each role at once.
-    /// `write` must succeed while they are down.
+    /// `write` and a fresh read must succeed while they are down.
     fn survive_faults(&mut self, write: impl Fn(&Testnet, u8)) {
-        let acceptor = self.nodes - 1;
+        // Clients link to the first acceptors only.
+        let acceptor = self.learners;
         write(&self.testnet, 0);
         for round in 1..=4 {
             let leader = self.leader();
@@ -59,6 +60,8 @@ impl Apart {
             };
             victims.iter().for_each(|node| self.testnet.kill(*node));
             write(&self.testnet, round);
+            // This asks the acceptors, and has no ordered call to fall back on.
+            follow(&self.testnet, "--from newest --until newest");
             victims
                 .iter()
                 .for_each(|node| self.testnet.start(*node, ""));

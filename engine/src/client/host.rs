@@ -190,7 +190,7 @@ impl ClientLoop {
         let random = u128::from_le_bytes(reactor.net().boot());
         setup.seed ^= u64::try_from(random >> 64).expect("half of 128 bits");
         let core = ClientCore::new(setup);
-        dial(reactor.net(), nodes, core.contacts());
+        dial(reactor.net(), nodes, core.wanted_links());
         let transport = tuning.carrier.transport;
         Ok(ClientLoop {
             discovery: Discovery::new(
@@ -248,7 +248,7 @@ impl ClientLoop {
         let mut encoder = MessageEncoder::default();
         encoder.enter(self.cluster.configuration.epoch());
         let host = ClientHost {
-            dialled: self.core.contacts(),
+            dialled: self.core.wanted_links(),
             core: &mut self.core,
             application,
             bounds: Bounds::of(&self.cluster.configuration),
@@ -335,7 +335,7 @@ impl ClientHost<'_> {
         if std::mem::replace(&mut self.dialled, wanted) != wanted {
             dial(net, &self.cluster.nodes, wanted);
         }
-        let missing = self.core.contacts().minus(self.core.links());
+        let missing = self.core.needed_links().minus(self.core.links());
         self.discovery.on_turn(now, !missing.is_empty());
     }
 

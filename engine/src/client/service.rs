@@ -27,7 +27,8 @@ use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time, earlier};
 pub struct ClientOptions {
     /// The cluster, the identity, the time-outs.
     pub setup: ClientSetup,
-    /// The addresses of the nodes. The client connects to the proposers and learners.
+    /// The addresses of the nodes. The client connects to the proposers and learners, and to the
+    /// acceptors that it needs.
     pub nodes: Vec<(NodeId, Address)>,
     /// The options of the client's loop.
     pub tuning: LoopTuning,

@@ -24,6 +24,7 @@ impl ClientCore {
             learners,
             proposers,
             contacts,
+            needed_links,
             reply_quorum,
             belief,
             mut newest,
@@ -44,6 +45,7 @@ impl ClientCore {
         newest.raise(self.newest.get());
         (self.scope, self.sender) = (scope, sender);
         (self.learners, self.proposers, self.contacts) = (learners, proposers, contacts);
+        self.needed_links = needed_links;
         (self.reply_quorum, self.links) = (reply_quorum, NodeSet::EMPTY);
         (self.belief, self.newest) = (belief, newest);
         (self.matching, self.tentative) = (matching, tentative);

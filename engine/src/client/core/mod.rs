@@ -107,6 +107,8 @@ pub struct ClientCore {
     proposers: NodeSet,
     /// All proposers and learners. They get the retries.
     contacts: NodeSet,
+    /// The contacts, and the further acceptors that fresh reads need.
+    needed_links: NodeSet,
     reply_quorum: usize,
     /// The regency, and so the leader.
     belief: Belief<Regency>,
@@ -178,6 +180,7 @@ impl ClientCore {
         let limits = *configuration.limits();
         let quorums = *configuration.quorums();
         let proposers: NodeSet = configuration.proposers().iter().copied().collect();
+        let contacts = proposers.union(configuration.learners());
         let (nodes, classes) = (
             configuration.members().len(),
             [configuration.learners(), proposers],
@@ -190,7 +193,8 @@ impl ClientCore {
             reply_bytes_max: limits.reply_bytes_max as usize,
             learners: configuration.learners(),
             proposers,
-            contacts: proposers.union(configuration.learners()),
+            contacts,
+            needed_links: reading::with_frontier_sources(contacts, &configuration),
             reply_quorum: quorums.reply,
             belief: Belief::new(nodes, classes, quorums.reply),
             newest: Belief::new(nodes, classes, quorums.reply),
@@ -255,9 +259,14 @@ impl ClientCore {
         self.links
     }
 
-    /// The nodes that this client needs links to: all proposers and learners.
+    /// The nodes that get its retries: all proposers and learners.
     pub fn contacts(&self) -> NodeSet {
         self.contacts
+    }
+
+    /// The nodes without which this client tolerates fewer faults.
+    pub(crate) fn needed_links(&self) -> NodeSet {
+        self.needed_links
     }
 
     /// Whether a call can commit: there are links to enough learners to answer, and to a correct

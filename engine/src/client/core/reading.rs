@@ -22,6 +22,7 @@ use twostep_protocol::__private::mark_if;
 use super::ClientCore;
 use crate::client::reads::{Freshness, Read, ReadOutcome};
 use crate::client::{CallRefused, ClientEffects, ClientTuning};
+use crate::configuration::Configuration;
 use crate::message::Message;
 use crate::protocol::reads::QUERIES_MAX;
 use crate::timing::round_trip::RetryTime;
@@ -295,6 +296,16 @@ impl ClientCore {
             self.reads.under_way.remove(&number);
         }
     }
+}
+
+/// Adds acceptors to `nodes` until a fresh read gets its frontiers even while f of them are silent.
+/// Only a cluster whose learners do not vote needs any.
+pub(super) fn with_frontier_sources(nodes: NodeSet, configuration: &Configuration) -> NodeSet {
+    let acceptors = configuration.acceptors();
+    let others = acceptors.minus(nodes);
+    let needed = configuration.quorums().frontier + configuration.f();
+    let lacking = needed.saturating_sub(acceptors.len() - others.len());
+    nodes.union(others.iter().take(lacking).collect())
 }
 
 fn query(number: u64, read: &Read, floor: Decree, fresh: bool) -> Message<'_> {

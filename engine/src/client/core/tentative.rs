@@ -46,8 +46,8 @@ impl TentativeAnswers {
 }
 
 impl ClientCore {
-    /// The nodes that the host should dial: the [contacts](Self::contacts), and all acceptors once
-    /// learners have answered tentatively.
+    /// The nodes that the host should dial: the [contacts](Self::contacts), enough acceptors for fresh
+    /// reads, and all acceptors once learners have answered tentatively.
     pub fn wanted_links(&self) -> NodeSet {
         let voters = self.sender.configuration.acceptors();
         let voters = if self.counts_votes {
@@ -55,7 +55,7 @@ impl ClientCore {
         } else {
             NodeSet::EMPTY
         };
-        self.contacts.union(voters)
+        self.needed_links.union(voters)
     }
 
     /// Takes the vote of an acceptor, with its replies if it is a learner. If enough nodes sent the
