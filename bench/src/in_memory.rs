@@ -39,7 +39,11 @@ pub const SESSION: SessionId = SessionId {
     index: 0,
 };
 
-/// A cluster whose time moves by 10 µs each turn.
+/// A node verifies a bounded number of a peer's signatures in a given time. With much shorter turns,
+/// the checkpoints would exceed that, and the order would wait for a retransmission.
+const TURN: Duration = Duration::from_micros(100);
+
+/// A cluster whose time moves by 100 µs each turn.
 pub struct InMemoryCluster<S: StateMachine> {
     client: Party,
     core: ClientCore,
@@ -289,7 +293,7 @@ impl<S: StateMachine> InMemoryCluster<S> {
     }
 
     fn flush(&mut self) {
-        self.now = self.now + Duration::from_micros(10);
+        self.now = self.now + TURN;
         let (me, mail, events) = (self.client, &mut self.mail, &mut self.events);
         self.core
             .flush(self.now, &mut ClientOutput { me, mail, events });
@@ -430,5 +434,21 @@ impl ClientEffects for ClientOutput<'_> {
         let committed = matches!(outcome, CallOutcome::Committed { .. });
         assert!(committed, "{outcome:?}");
         self.events.committed += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::execution::null::Null;
+
+    use super::*;
+
+    /// The benchmark `step` makes many more.
+    #[test]
+    fn more_checkpoints_pass_than_a_node_would_verify_at_once() {
+        let mut cluster = InMemoryCluster::new(FaultModel::Fab, 1, Null::default);
+        let session = cluster.open();
+        (0..6400).for_each(|_| cluster.commit(session, b"tea", 1));
+        assert!(cluster.newest_decree() > Decree(6400));
     }
 }
