@@ -2,9 +2,13 @@
 
 use std::fs::{self, File};
 
+use twostep_engine::__private::order::newest_decree;
+use twostep_engine::types::Decree;
+use twostep_engine::{Client, ClientFolder};
+
 use crate::members::change;
 use crate::order::{follow, lines};
-use crate::support::{Testnet, base_port, run, twostep};
+use crate::support::{PATIENCE, Testnet, base_port, run, twostep};
 
 /// The learners are the first nodes.
 struct Apart {
@@ -43,6 +47,17 @@ impl Apart {
         usize::try_from(leader.unwrap()).unwrap()
     }
 
+    /// This asks the acceptors, and has no ordered call to fall back on.
+    fn newest_decree(&self) -> Decree {
+        let folder = ClientFolder::load(&self.testnet.client(0)).unwrap();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().build().unwrap().block_on(async {
+            let client = Client::connect(folder.options().unwrap()).await.unwrap();
+            let read = tokio::time::timeout(PATIENCE, newest_decree(&client)).await;
+            read.expect("enough acceptors answer").unwrap()
+        })
+    }
+
     /// Kills and restarts an acceptor, the leader, a learner, and then one of each role at once.
     /// `write` and a fresh read must succeed while they are down.
     fn survive_faults(&mut self, write: impl Fn(&Testnet, u8)) {
@@ -60,8 +75,7 @@ impl Apart {
             };
             victims.iter().for_each(|node| self.testnet.kill(*node));
             write(&self.testnet, round);
-            // This asks the acceptors, and has no ordered call to fall back on.
-            follow(&self.testnet, "--from newest --until newest");
+            assert!(self.newest_decree() >= Decree(round.into()));
             victims
                 .iter()
                 .for_each(|node| self.testnet.start(*node, ""));
@@ -157,6 +171,6 @@ fn what_needs_learners_that_vote_is_refused() {
     create("--mode fab --f 25").refused("128");
     assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     create("--mode fab").ok();
-    let client = twostep_engine::ClientFolder::load(&dir.path().join("client-0"));
+    let client = ClientFolder::load(&dir.path().join("client-0"));
     assert!(!client.unwrap().cluster.tentative);
 }
