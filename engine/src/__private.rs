@@ -21,7 +21,7 @@ pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
-pub use crate::node::lifecycle::role_layout::RoleLayout;
+pub use crate::node::lifecycle::role_layout::{RoleLayout, assign_roles};
 pub use crate::node::links::own_name::loopback_warning;
 pub use crate::node::observe::chain_progress::ChainProgress;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};

@@ -74,11 +74,18 @@ pub mod __private {
 
     use twostep_engine::types::NodeId;
 
+    use crate::scenario::Mix;
+    pub use crate::scenario::layout::{Layout, ScenarioInLayout};
     use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
     pub mod judge {
         pub use crate::judge::*;
+    }
+
+    /// What `twostep sim --faults all` runs for a seed.
+    pub fn draw_mixed(mix: &Mix, seed: u64) -> ScenarioInLayout {
+        mix.draw(seed)
     }
 
     pub fn jump_timers(world: &mut World<'_>, node: NodeId, by: Duration) {

@@ -2,6 +2,8 @@
 //!
 //! A new node gets a number that no other node had, so a number names one machine in all epochs.
 
+pub(crate) mod planned;
+
 use twostep_engine::configuration::{Admission, Configuration, Member, Roles, Successor};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet};

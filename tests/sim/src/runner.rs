@@ -36,6 +36,7 @@ use crate::checkers::{Property, Violation};
 use crate::factory::NodeFactory;
 use crate::lies::Lies;
 use crate::reached::{Frequency, Reached};
+use crate::scenario::layout::{Layout, ScenarioInLayout};
 use crate::scenario::{CHECKPOINTS_MIN, ClientMix, OPERATIONS_MIN, Scenario, SimOptions};
 use crate::world::{Goal, Unread, World};
 
@@ -149,12 +150,7 @@ pub fn run_seed(options: &SimOptions, seed: u64) -> SeedReport {
 
 /// Runs a scenario with its Byzantine nodes.
 pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
-    let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
-    let is_mixed = scenario.clients.mix != ClientMix::default();
-    run_world(
-        World::with_operator(scenario, seed, &nodes, (false, is_mixed)),
-        seed,
-    )
+    ScenarioInLayout::from(scenario).run(seed)
 }
 
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
@@ -177,13 +173,31 @@ pub fn trace_byzantine(
     seed: u64,
     out: &mut dyn Write,
 ) -> io::Result<SeedReport> {
-    let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
-    let is_mixed = scenario.clients.mix != ClientMix::default();
-    trace_world(
-        World::with_operator(scenario, seed, &nodes, (true, is_mixed)),
-        seed,
-        out,
-    )
+    ScenarioInLayout::from(scenario).trace(seed, out)
+}
+
+impl ScenarioInLayout {
+    /// Runs the scenario with its Byzantine nodes.
+    pub fn run(self, seed: u64) -> SeedReport {
+        let nodes = ByzantineNodes::new(self.scenario.byzantine_nodes.clone(), seed);
+        run_world(self.drawn_world(seed, &nodes, false), seed)
+    }
+
+    /// Runs it, and writes each event as a line.
+    pub fn trace(self, seed: u64, out: &mut dyn Write) -> io::Result<SeedReport> {
+        let nodes = ByzantineNodes::new(self.scenario.byzantine_nodes.clone(), seed);
+        trace_world(self.drawn_world(seed, &nodes, true), seed, out)
+    }
+
+    /// A world without an operator, for tests that stage a run.
+    pub fn world(self, seed: u64, nodes: &dyn NodeFactory) -> World<'_> {
+        World::with_operator(self, seed, nodes, (false, false))
+    }
+
+    fn drawn_world(self, seed: u64, nodes: &dyn NodeFactory, keep_lines: bool) -> World<'_> {
+        let is_mixed = self.scenario.clients.mix != ClientMix::default();
+        World::with_operator(self, seed, nodes, (keep_lines, is_mixed))
+    }
 }
 
 /// Runs one scenario and writes each event as a line.
@@ -198,6 +212,9 @@ pub fn trace_scenario(
 
 fn trace_world(mut world: World<'_>, seed: u64, out: &mut dyn Write) -> io::Result<SeedReport> {
     writeln!(out, "seed {seed}: {:#?}", world.scenario)?;
+    if world.layout == Layout::SeparateLearners {
+        writeln!(out, "separate learners, in place of the topology")?;
+    }
     let mut write_lines = |world: &mut World<'_>| {
         let mut lines = world.take_lines().into_iter();
         lines.try_for_each(|line| writeln!(out, "{line}"))
@@ -621,7 +638,7 @@ fn run_until(
 ) -> Result<(), Failure> {
     let (until, t0) = (world.now + limit, world.scenario.tuning.t0);
     let (mut milestones, mut moved_at) = (world.milestones(goal), world.now);
-    let nodes = (world.scenario.roles().len() + world.scenario.spares) as u64;
+    let nodes = (world.layout.roles(&world.scenario).len() + world.scenario.spares) as u64;
     let events_max = EVENTS_MAX + EVENTS_PER_PAIR_MAX * nodes * (nodes - 1) / 2;
     let mut look_at = world.now + t0;
     while !done(world) {

@@ -7,6 +7,7 @@ mod byzantine;
 mod clients;
 mod clocks;
 mod epochs;
+pub(crate) mod layout;
 mod links;
 mod mix;
 mod producers;
@@ -25,6 +26,7 @@ use twostep_engine::types::{NodeId, NodeSet, Time};
 pub use self::clients::{ClientLoad, ClientMix, Gullible, OldRelease};
 pub use self::clocks::{CLOCKS_BEGIN, Slips};
 pub use self::epochs::EpochChanges;
+use self::layout::Layout;
 pub use self::mix::Mix;
 pub(crate) use self::producers::PRODUCER_SESSIONS;
 use crate::byzantine::clients::ByzantineClient;
@@ -111,24 +113,16 @@ struct Constraints {
     model: FaultModel,
     f: usize,
     topology: Option<Topology>,
+    layout: Layout,
     few_learners: bool,
     leader_stops: bool,
 }
 
 impl Constraints {
     fn roles(&self, topology: Topology) -> Vec<Roles> {
-        roles(self.model, self.f, topology, self.few_learners)
+        self.layout
+            .roles_of(self.model, self.f, topology, self.few_learners)
     }
-}
-
-fn roles(model: FaultModel, f: usize, topology: Topology, few_learners: bool) -> Vec<Roles> {
-    let classes = Classes::of(model, f);
-    let classes = if few_learners {
-        classes.with_few_learners(f)
-    } else {
-        classes
-    };
-    classes.roles(topology)
 }
 
 /// Every seed commits at least this many operations.
@@ -151,7 +145,7 @@ pub struct Scenario {
     pub few_learners: bool,
     /// How many nodes wait outside the cluster. Their numbers follow those of the first members.
     pub spares: usize,
-    /// The number of members, once a later epoch has begun.
+    /// The number of members, once a later epoch has begun, or if the topology does not tell it.
     pub members: Option<usize>,
     pub limits: Limits,
     pub tuning: Tuning,
@@ -246,6 +240,10 @@ pub enum LeaderFault {
 
 impl Scenario {
     pub fn draw(options: &SimOptions, seed: u64) -> Scenario {
+        Scenario::draw_in(Layout::ByTopology, options, seed)
+    }
+
+    fn draw_in(layout: Layout, options: &SimOptions, seed: u64) -> Scenario {
         let (model, f) = options.size(&mut Random::fork(seed, "size"));
         let constraints = Constraints {
             model,
@@ -254,6 +252,7 @@ impl Scenario {
             topology: (model == FaultModel::Lean)
                 .then_some(Topology::Shared)
                 .or(options.topology),
+            layout,
             few_learners: options.few_learners,
             leader_stops: options.leader_stops,
         };
@@ -261,7 +260,12 @@ impl Scenario {
             Faults::None => Scenario::draw_correct(&constraints, seed),
             Faults::All => byzantine::draw(&constraints, options.strategy, seed),
         };
-        restarts::add(&mut scenario, &mut Random::fork(seed, "restarts"));
+        let nodes = layout.roles(&scenario).len();
+        if layout != Layout::ByTopology {
+            // The bounds on narrow links would count the nodes of the topology.
+            scenario.members = Some(nodes);
+        }
+        restarts::add(&mut scenario, nodes, &mut Random::fork(seed, "restarts"));
         if options.faults == Faults::All {
             scenario.narrow_links(&mut Random::fork(seed, "rates"));
         }
@@ -274,9 +278,9 @@ impl Scenario {
         let epochs = &mut Random::fork(seed, "epochs");
         if options.epochs == EpochChanges::All {
             scenario.shrink_window(epochs);
-            scenario.add_spares(options.faults, epochs);
+            scenario.add_spares(nodes, options.faults, epochs);
         }
-        scenario.draw_clocks(f, &mut Random::fork(seed, "clocks"));
+        scenario.draw_clocks(nodes, f, &mut Random::fork(seed, "clocks"));
         match options.epochs {
             EpochChanges::None => {}
             EpochChanges::Renewals => scenario.add_ends(FaultKind::Renew, epochs),
@@ -409,7 +413,7 @@ impl Scenario {
 
     /// The roles of each node.
     pub fn roles(&self) -> Vec<Roles> {
-        roles(self.model, self.f, self.topology, self.few_learners)
+        Layout::ByTopology.roles(self)
     }
 
     /// The strategy of a client, if it is Byzantine.

@@ -101,6 +101,7 @@ use crate::network::{End, Network};
 use crate::random::Random;
 use crate::reached::Reached;
 use crate::scale_model::{ClientPart, Volume};
+use crate::scenario::layout::{Layout, ScenarioInLayout};
 use crate::scenario::{Fault, Scenario};
 use crate::topology::{PerNode, client_identity, configuration_of, node_id};
 use crate::trace::Trace;
@@ -111,6 +112,7 @@ const TICKS_AT_ONCE_MAX: usize = 1000;
 /// One simulated cluster with its clients.
 pub struct World<'f> {
     pub scenario: Scenario,
+    pub(crate) layout: Layout,
     factory: &'f dyn NodeFactory,
     /// That of the newest epoch.
     configuration: Arc<Configuration>,
@@ -241,12 +243,15 @@ impl<'f> World<'f> {
         factory: &'f dyn NodeFactory,
         keep_lines: bool,
     ) -> World<'f> {
-        World::with_operator(scenario, seed, factory, (keep_lines, false))
+        World::with_operator(scenario.into(), seed, factory, (keep_lines, false))
     }
 
     /// With an operator, the seed also draws the options of the nodes, a distant client, and an ending.
     pub(crate) fn with_operator(
-        mut scenario: Scenario,
+        ScenarioInLayout {
+            mut scenario,
+            layout,
+        }: ScenarioInLayout,
         seed: u64,
         factory: &'f dyn NodeFactory,
         (keep_lines, has_operator): (bool, bool),
@@ -261,8 +266,8 @@ impl<'f> World<'f> {
         } else {
             Retaining::plain(seed)
         };
-        let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
-        let configuration = Arc::new(first_configuration(&scenario, &retaining));
+        let (model, f, roles) = (scenario.model, scenario.f, layout.roles(&scenario));
+        let configuration = Arc::new(first_configuration(&scenario, layout, &retaining));
         let mix = scenario.clients.mix;
         let (nodes, byzantine) = (roles.len() + scenario.spares, factory.byzantine());
         let first = Membership { model, f, roles };
@@ -299,7 +304,7 @@ impl<'f> World<'f> {
         let mut world = World {
             factory,
             epochs: Epochs::new(&configuration),
-            admin: Admin::new(&scenario, seed),
+            admin: Admin::new(&scenario, layout, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
             disaster: salvaging::Disaster::draw(seed).filter(|_| has_operator),
             late: None,
@@ -364,6 +369,7 @@ impl<'f> World<'f> {
             configuration,
             pool,
             scenario,
+            layout,
         };
         if has_operator {
             world.draw_late_messages(seed);
@@ -556,11 +562,15 @@ impl<'f> World<'f> {
     }
 }
 
-fn first_configuration(scenario: &Scenario, retaining: &Retaining) -> Configuration {
+fn first_configuration(
+    scenario: &Scenario,
+    layout: Layout,
+    retaining: &Retaining,
+) -> Configuration {
     let configuration = configuration_of(
         scenario.model,
         scenario.f,
-        scenario.roles(),
+        layout.roles(scenario),
         scenario.limits,
     );
     let configuration = configuration.map(|one| one.with_version(scenario.version));

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::__private::awaited_learners;
+use twostep_engine::__private::{assign_roles, awaited_learners};
 use twostep_engine::client::Cluster;
 use twostep_engine::clients::Admins;
-use twostep_engine::configuration::{Configuration, Member, Origin, Successor};
+use twostep_engine::configuration::{Configuration, Origin, Successor};
 use twostep_engine::execution::safe_change;
 use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClusterFile, roles_in_words};
@@ -352,31 +352,4 @@ pub fn confirm() -> Result<()> {
         "y" | "Y" | "yes" => Ok(()),
         _ => bail!("nothing changed"),
     }
-}
-
-/// Gives out the roles. `Successor::assign_roles` lets acceptors propose. But where no acceptor
-/// learns, the learners must propose, because only they can lead an idle order to the end of an epoch.
-fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
-    let leader = next.first_leader;
-    next.assign_roles(now, nodes);
-    let is_shared = |member: &Member| member.roles.acceptor && member.roles.learner;
-    if next.model == FaultModel::Lean || next.members.iter().any(is_shared) {
-        return;
-    }
-    let learners = next.members.iter().filter(|member| member.roles.learner);
-    let mut lacking = next
-        .model
-        .proposers(next.f)
-        .saturating_sub(learners.count());
-    for roles in next.members.iter_mut().map(|member| &mut member.roles) {
-        let is_needed = roles.acceptor && lacking > 0;
-        lacking -= usize::from(is_needed);
-        roles.proposer = roles.learner || is_needed || roles.proposer && !roles.acceptor;
-    }
-    // A new node has no state yet, so it does not begin.
-    let staying = next.staying(now);
-    let learns = |node: &NodeId| next.members[usize::from(node.0)].roles.learner;
-    let candidates = staying.iter().filter(learns);
-    let first = candidates.min_by_key(|node| *node != leader);
-    next.first_leader = first.unwrap_or(next.first_leader);
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use twostep_engine::quorum::FaultModel;
 use twostep_sim::lesson::LESSONS;
 use twostep_sim::mutants::{self, MUTANTS, Mutant};
-use twostep_sim::runner::{SeedReport, SimReport, run_byzantine, run_seeds, trace_byzantine};
+use twostep_sim::runner::{SeedReport, SimReport, run_seeds};
 use twostep_sim::scenario::Faults;
 
 use self::worlds::{WorldFlags, Worlds};
@@ -112,9 +112,9 @@ fn print_trace(
 fn one(args: &SimArgs, worlds: &Worlds, seed: u64) -> Result<ExitCode> {
     twostep_crypto::remember_signatures();
     let report = if args.trace {
-        print_trace(|out| trace_byzantine(worlds.scenario(seed), seed, out))?
+        print_trace(|out| worlds.scenario(seed).trace(seed, out))?
     } else {
-        Some(run_byzantine(worlds.scenario(seed), seed))
+        Some(worlds.scenario(seed).run(seed))
     };
     let Some(report) = report else {
         return Ok(ExitCode::SUCCESS);
@@ -167,7 +167,7 @@ fn many(args: &SimArgs, worlds: &Worlds) -> Result<ExitCode> {
     let began = Instant::now();
     let shows_progress = io::stderr().is_terminal();
     let (mut shown_at, mut done) = (began, 0_u64);
-    let run = |seed| run_byzantine(worlds.scenario(seed), seed);
+    let run = |seed| worlds.scenario(seed).run(seed);
     let report = run_seeds(args.seeds.clone(), run, |seed| {
         done += 1;
         if !seed.is_clean() {

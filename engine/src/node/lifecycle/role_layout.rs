@@ -1,7 +1,8 @@
-//! Which nodes of a new cluster have which roles.
+//! Which nodes have which roles, in a new cluster and after a change.
 
-use crate::configuration::Roles;
+use crate::configuration::{Configuration, Member, Roles, Successor};
 use crate::quorum::FaultModel;
+use crate::types::{NodeId, NodeSet};
 
 /// Whether the learners are acceptors, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +33,8 @@ impl RoleLayout {
         Ok(())
     }
 
-    pub(super) fn roles(self, mode: FaultModel, f: usize, learners: usize, node: usize) -> Roles {
+    /// The roles of one node of a new cluster.
+    pub fn roles(self, mode: FaultModel, f: usize, learners: usize, node: usize) -> Roles {
         let (learner, is_needed) = (node < learners, node < mode.proposers(f));
         match self {
             RoleLayout::Shared => Roles {
@@ -47,4 +49,31 @@ impl RoleLayout {
             },
         }
     }
+}
+
+/// Gives out the roles. `Successor::assign_roles` lets acceptors propose. But where no acceptor
+/// learns, the learners must propose, because only they can lead an idle order to the end of an epoch.
+pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
+    let leader = next.first_leader;
+    next.assign_roles(now, nodes);
+    let is_shared = |member: &Member| member.roles.acceptor && member.roles.learner;
+    if next.model == FaultModel::Lean || next.members.iter().any(is_shared) {
+        return;
+    }
+    let learners = next.members.iter().filter(|member| member.roles.learner);
+    let mut lacking = next
+        .model
+        .proposers(next.f)
+        .saturating_sub(learners.count());
+    for roles in next.members.iter_mut().map(|member| &mut member.roles) {
+        let is_needed = roles.acceptor && lacking > 0;
+        lacking -= usize::from(is_needed);
+        roles.proposer = roles.learner || is_needed || roles.proposer && !roles.acceptor;
+    }
+    // A new node has no state yet, so it does not begin.
+    let staying = next.staying(now);
+    let learns = |node: &NodeId| next.members[usize::from(node.0)].roles.learner;
+    let candidates = staying.iter().filter(learns);
+    let first = candidates.min_by_key(|node| *node != leader);
+    next.first_leader = first.unwrap_or(next.first_leader);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twostep_engine::configuration::Roles;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
@@ -60,17 +61,17 @@ pub(super) fn draw(
         byzantine_nodes(random, constraints, scenario.topology, crashed, strategy);
     scenario.byzantine_clients = byzantine_clients(seed, scenario.clients.count, strategy);
     if strategy.is_none() {
-        make_cunning(&mut scenario, &mut Random::fork(seed, "cunning"));
+        let roles = constraints.roles(scenario.topology);
+        make_cunning(&mut scenario, &roles, &mut Random::fork(seed, "cunning"));
     }
     scenario
 }
 
 /// In some seeds each liar plays one cunning strategy alone. Any other lie would cost it the lead.
-fn make_cunning(scenario: &mut Scenario, random: &mut Random) {
+fn make_cunning(scenario: &mut Scenario, roles: &[Roles], random: &mut Random) {
     if !random.chance(150) {
         return;
     }
-    let roles = scenario.roles();
     for liar in &mut scenario.byzantine_nodes {
         let roles = &roles[usize::from(liar.node.0)];
         let fitting: Vec<_> = CUNNING.iter().filter(|entry| (entry.fits)(roles)).collect();

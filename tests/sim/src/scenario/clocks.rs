@@ -30,7 +30,7 @@ pub struct Slips {
 
 impl Scenario {
     /// In a fifth of the seeds all clocks are set forward or back under load. In a tenth, f+1 clocks slip.
-    pub(super) fn draw_clocks(&mut self, f: usize, random: &mut Random) {
+    pub(super) fn draw_clocks(&mut self, nodes: usize, f: usize, random: &mut Random) {
         let t0_us = (Time(0) + self.tuning.t0).0 / 1000;
         self.limits.clock_error_max_us = t0_us.max(1) * random.between(1, 4);
         let error_ns = self.limits.clock_error_max_us * 1000;
@@ -46,9 +46,7 @@ impl Scenario {
                 correct
             }
         };
-        self.clocks = (0..self.roles().len() + self.spares)
-            .map(&mut offset)
-            .collect();
+        self.clocks = (0..nodes + self.spares).map(&mut offset).collect();
         if random.chance(200) {
             let at = random.below(OPERATIONS_MIN);
             let by_ns = *random.pick(&[-HOUR_NS, -far, far, HOUR_NS]);
@@ -77,7 +75,7 @@ impl Scenario {
     /// The other liars become correct nodes, so they get a right clock.
     pub(super) fn keep_liars(&mut self, stays: impl Fn(NodeId) -> bool) {
         let liars: NodeSet = self.byzantine_nodes.iter().map(|one| one.node).collect();
-        let correct = (0..self.roles().len()).find(|place| !liars.contains(node_id(*place)));
+        let correct = (0..self.clocks.len()).find(|place| !liars.contains(node_id(*place)));
         let right = self.clocks[correct.expect("most nodes are correct")];
         for node in liars.iter().filter(|node| !stays(*node)) {
             self.clocks[usize::from(node.0)] = right;

@@ -66,9 +66,9 @@ impl Scenario {
     }
 
     /// Some spare nodes lie, and some restart.
-    pub(super) fn add_spares(&mut self, faults: Faults, random: &mut Random) {
+    pub(super) fn add_spares(&mut self, nodes: usize, faults: Faults, random: &mut Random) {
         self.spares = SPARES;
-        for node in (self.roles().len()..).take(SPARES).map(node_id) {
+        for node in (nodes..).take(SPARES).map(node_id) {
             if faults == Faults::All && random.chance(250) {
                 let mut names = STRATEGIES.iter().map(|entry| entry.name).collect();
                 let strategies = random.draw(&mut names, 3);

@@ -3,6 +3,7 @@
 
 use twostep_engine::quorum::FaultModel;
 
+use super::layout::{Layout, ScenarioInLayout};
 use super::rare_lies::SHARD_LIAR;
 use super::{EpochChanges, Fault, FaultKind, Faults, Scenario, SimOptions};
 use crate::random::Random;
@@ -18,14 +19,37 @@ pub struct Mix {
 }
 
 impl Mix {
+    /// The scenario of a seed in one of the topologies. For some seeds, `twostep sim` runs one with
+    /// separate learners instead.
     pub fn scenario(&self, seed: u64) -> Scenario {
+        self.scenario_in(Layout::ByTopology, &self.options(seed), seed)
+    }
+
+    pub(crate) fn draw(&self, seed: u64) -> ScenarioInLayout {
+        let mut options = self.options(seed);
+        // As `testnet` does, the draw refuses mode `lean` and tentative execution.
+        let may_separate = options.model != Some(FaultModel::Lean)
+            && self.fixed.topology.is_none()
+            && !self.fixed.tentative;
+        let mut layout = Layout::ByTopology;
+        if may_separate && Random::fork(seed, "mix learners apart").chance(200) {
+            layout = Layout::SeparateLearners;
+            // Schemes that need learners that vote look at the topology.
+            (options.topology, options.tentative) = (Some(Topology::Separate), false);
+        }
+        let scenario = self.scenario_in(layout, &options, seed);
+        ScenarioInLayout { scenario, layout }
+    }
+
+    fn scenario_in(&self, layout: Layout, options: &SimOptions, seed: u64) -> Scenario {
         // What only mixed worlds have is added here, so that pinned seeds of `Scenario::draw` keep
         // their worlds.
         let wanted = self.fixed.strategy;
-        let mut scenario = Scenario::draw(&self.options(seed), seed);
+        let mut scenario = Scenario::draw_in(layout, options, seed);
+        let roles = &layout.roles(&scenario);
         let liars = scenario.byzantine_nodes.clone();
         if wanted.is_none() {
-            scenario.add_scheme(&mut Random::fork(seed, "schemes"));
+            scenario.add_scheme(roles, &mut Random::fork(seed, "schemes"));
         }
         if wanted.is_none() && scenario.byzantine_nodes == liars {
             scenario.split_chains(&mut Random::fork(seed, "mix chains"));
@@ -37,15 +61,15 @@ impl Mix {
         // Further lies would hide a scheme.
         let has_scheme = scenario.byzantine_nodes != liars;
         if !has_scheme {
-            scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
+            scenario.add_rare_lies(roles, wanted, full, &mut Random::fork(seed, "mix lies"));
         }
         let delays = Random::fork(seed, "true delaying senders").chance(180);
         if wanted.is_none() && !has_scheme && delays {
-            scenario.add_slow_sources();
+            scenario.add_slow_sources(roles);
         }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
         scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
-        scenario.mix_corruption(&mut Random::fork(seed, "mix corruption"));
+        scenario.mix_corruption(roles, &mut Random::fork(seed, "mix corruption"));
         scenario.mix_clients(seed);
         if wanted.is_none() && !has_scheme && !full {
             scenario.oppose_producers(seed);

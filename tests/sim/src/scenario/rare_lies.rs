@@ -13,8 +13,13 @@ const PROMISE_LIAR: &str = "promise-liar";
 
 impl Scenario {
     /// `wanted`: a strategy that a node plays already. No other one shall hide its effect.
-    pub(super) fn add_rare_lies(&mut self, wanted: Option<&str>, full: bool, random: &mut Random) {
-        let roles = self.roles();
+    pub(super) fn add_rare_lies(
+        &mut self,
+        roles: &[Roles],
+        wanted: Option<&str>,
+        full: bool,
+        random: &mut Random,
+    ) {
         let lean = self.model == FaultModel::Lean || self.spares > 0;
         for liar in self.byzantine_nodes.iter_mut().filter(|_| wanted.is_none()) {
             let roles = roles.get(usize::from(liar.node.0)).unwrap_or(&Roles::ALL);
@@ -29,12 +34,11 @@ impl Scenario {
                 }
             }
         }
-        self.lose_disks_beside_a_liar(random);
+        self.lose_disks_beside_a_liar(roles.len(), random);
     }
 
     /// Lying learners also delay the bodies and chunks that their other strategies let pass.
-    pub(super) fn add_slow_sources(&mut self) {
-        let roles = self.roles();
+    pub(super) fn add_slow_sources(&mut self, roles: &[Roles]) {
         for liar in &mut self.byzantine_nodes {
             let roles = roles.get(usize::from(liar.node.0)).unwrap_or(&Roles::ALL);
             if roles.learner {
@@ -45,8 +49,7 @@ impl Scenario {
 
     /// Only a node without its disk asks for promises, and it counts among the f. So one liar stays
     /// of the first members, and the other faults are lost disks.
-    fn lose_disks_beside_a_liar(&mut self, random: &mut Random) {
-        let members = self.roles().len();
+    fn lose_disks_beside_a_liar(&mut self, members: usize, random: &mut Random) {
         let is_member = |node| (0..members).map(node_id).any(|member| member == node);
         let mut liars = self.byzantine_nodes.iter();
         let liar = liars.find(|one| is_member(one.node) && one.strategies.contains(&PROMISE_LIAR));

@@ -19,8 +19,7 @@ use crate::topology::node_id;
 const FATES: [DiskFate; 3] = [DiskFate::Kept, DiskFate::TailLost, DiskFate::Torn];
 
 /// Adds faults of correct nodes to a scenario.
-pub(super) fn add(scenario: &mut Scenario, random: &mut Random) {
-    let nodes = scenario.roles().len();
+pub(super) fn add(scenario: &mut Scenario, nodes: usize, random: &mut Random) {
     let t0 = scenario.tuning.t0;
     let any_node = |random: &mut Random| node_id(random.count(0, nodes - 1));
     let byzantine = scenario.byzantine_nodes.clone();

@@ -1,5 +1,6 @@
 //! Faults that show only in a world that suits them. Independent draws would hardly ever make one.
 
+use twostep_engine::configuration::Roles;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
@@ -22,7 +23,7 @@ const DISTANT_NS: u64 = 1_000_000;
 
 impl Scenario {
     /// Turns some scenarios into one of these.
-    pub(super) fn add_scheme(&mut self, random: &mut Random) {
+    pub(super) fn add_scheme(&mut self, roles: &[Roles], random: &mut Random) {
         let lean = self.model == FaultModel::Lean;
         let lies = |node| {
             self.byzantine_nodes
@@ -31,7 +32,7 @@ impl Scenario {
         };
         let same_members = self.faults.iter().all(|fault| !fault.what.ends_epoch());
         if lies(0) && lies(1) && self.f > 1 && random.chance(600) {
-            self.keep_the_lead(random);
+            self.keep_the_lead(roles, random);
         } else if lean && lies(0) && random.chance(120) {
             self.pad_tags();
         } else if lean && same_members && self.clients.count > 1 && random.chance(100) {
@@ -41,7 +42,7 @@ impl Scenario {
             && same_members
             && random.chance(200)
         {
-            self.damage_a_state(random);
+            self.damage_a_state(roles, random);
         } else if self.model != FaultModel::Crash && lies(0) && same_members && random.chance(150) {
             self.hold_calls(random);
         }
@@ -102,13 +103,13 @@ impl Scenario {
     }
 
     /// Corrupts the state of some learners that would stop, also in mode `lean` and beside liars.
-    pub(super) fn mix_corruption(&mut self, random: &mut Random) {
+    pub(super) fn mix_corruption(&mut self, roles: &[Roles], random: &mut Random) {
         if self.model != FaultModel::Crash {
-            corrupt_some(random, &self.roles(), &mut self.faults);
+            corrupt_some(random, roles, &mut self.faults);
         }
     }
 
-    fn keep_the_lead(&mut self, random: &mut Random) {
+    fn keep_the_lead(&mut self, roles: &[Roles], random: &mut Random) {
         let neglect = if random.chance(400) {
             NEGLECTS[0]
         } else {
@@ -123,7 +124,6 @@ impl Scenario {
             ) = (1, 1, 1);
             self.byzantine_clients.clear();
         }
-        let roles = self.roles();
         for liar in &mut self.byzantine_nodes {
             match roles.get(usize::from(liar.node.0)) {
                 Some(roles) if roles.proposer => liar.strategies = vec!["lead-keeper", neglect],
@@ -172,9 +172,8 @@ impl Scenario {
     }
 
     /// A learner with a short log in memory needs a snapshot. It is the only faulty node.
-    fn damage_a_state(&mut self, random: &mut Random) {
+    fn damage_a_state(&mut self, roles: &[Roles], random: &mut Random) {
         self.remove_faulty_nodes();
-        let roles = self.roles();
         let learners: Vec<usize> = (0..roles.len())
             .filter(|node| roles[*node].learner)
             .collect();

@@ -17,8 +17,10 @@ use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Timestamp};
 use super::World;
 use crate::checkers::Finding;
 use crate::client::SimClient;
+use crate::membership::planned::plan_first_leader;
 use crate::membership::{Candidates, Membership};
 use crate::random::Random;
+use crate::scenario::layout::Layout;
 use crate::scenario::{FaultKind, Scenario};
 use crate::topology::{client_identity, node_id, node_identity};
 
@@ -44,8 +46,8 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    pub fn new(scenario: &Scenario, seed: u64) -> Admin {
-        let spares = (scenario.roles().len()..).take(scenario.spares);
+    pub fn new(scenario: &Scenario, layout: Layout, seed: u64) -> Admin {
+        let spares = (layout.roles(scenario).len()..).take(scenario.spares);
         Admin {
             random: Random::fork(seed, "admin"),
             version_random: Random::fork(seed, "version steps"),
@@ -108,6 +110,12 @@ impl World<'_> {
         };
         next.roles.resize(usize::from(new.0) + 1, Roles::default());
         next.roles.swap(old.0.into(), new.0.into());
+        if self.layout == Layout::SeparateLearners {
+            let Some(planned) = next.planned(&self.configuration, next.nodes(), &candidates) else {
+                return;
+            };
+            next = planned;
+        }
         self.reached.note("node replaced in turn");
         self.reconfigure(&next);
     }
@@ -116,8 +124,13 @@ impl World<'_> {
     pub(super) fn draw_change(&mut self) {
         let (now, candidates) = (Membership::of(&self.configuration), self.candidates());
         let random = &mut self.admin.random;
-        let next = now.draw_next(&candidates, random);
-        let other = now.draw_next(&candidates, random);
+        let mut draw = || match self.layout {
+            Layout::ByTopology => now.draw_next(&candidates, random),
+            Layout::SeparateLearners => {
+                Membership::draw_planned(&self.configuration, &candidates, random)
+            }
+        };
+        let (next, other) = (draw(), draw());
         let (course, after) = (random.below(5), random.below(self.scenario.limits.window));
         let mut first = self.invite(&next);
         if course == 0 {
@@ -235,7 +248,11 @@ impl World<'_> {
                 next.model, next.f
             )
         });
+        let nodes = next.nodes();
         let mut next = next.successor(&self.configuration, self.leader());
+        if self.layout == Layout::SeparateLearners {
+            plan_first_leader(&mut next, &self.configuration, nodes);
+        }
         if self.configuration.version() < PROTOCOL_VERSION && self.admin.random.chance(700) {
             let versions = [self.configuration.version() + 1, PROTOCOL_VERSION];
             if self.admin.wanted_version <= self.configuration.version() {

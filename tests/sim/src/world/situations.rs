@@ -1,6 +1,7 @@
 //! All situations that a world has reached: those that its parts noted, and those that its state
 //! shows.
 
+use twostep_engine::configuration::Configuration;
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
 use twostep_engine::quorum::FaultModel;
@@ -41,6 +42,7 @@ impl World<'_> {
             reached.note_times("f above 1", u64::from(cluster.f() > 1));
         }
         self.note_versions(&mut reached);
+        self.note_separate_learners(&mut reached);
         let births = self.epochs.clusters.len() as u64 - 1;
         reached.note_times("epoch began", births);
         reached.note_times("barred Open at a full table", self.history.barred_opens);
@@ -56,6 +58,25 @@ impl World<'_> {
         );
         reached.note_times("read without order", self.reads()[0]);
         reached
+    }
+
+    fn note_separate_learners(&self, reached: &mut Reached) {
+        let is_separate = |cluster: &Configuration| {
+            let learners = cluster.learners();
+            learners.minus(cluster.acceptors()) == learners
+                && learners
+                    .iter()
+                    .all(|node| cluster.proposers().contains(&node))
+        };
+        for cluster in &self.epochs.clusters {
+            reached.note_times("separate learners", is_separate(cluster).into());
+        }
+        for pair in self.epochs.clusters.windows(2) {
+            let has_new_nodes = !pair[1].nodes().minus(pair[0].nodes()).is_empty();
+            if has_new_nodes && is_separate(&pair[0]) && is_separate(&pair[1]) {
+                reached.note("new nodes beside separate learners");
+            }
+        }
     }
 
     fn note_versions(&self, reached: &mut Reached) {

@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use twostep_engine::node::cluster::check_tentative;
 use twostep_engine::quorum::FaultModel;
+use twostep_sim::__private::{ScenarioInLayout, draw_mixed};
 use twostep_sim::byzantine::clients::CLIENT_STRATEGIES;
 use twostep_sim::byzantine::{RARE_STRATEGIES, STRATEGIES};
 use twostep_sim::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
@@ -140,11 +141,11 @@ impl Worlds {
         &self.mix.fixed
     }
 
-    pub fn scenario(&self, seed: u64) -> Scenario {
+    pub fn scenario(&self, seed: u64) -> ScenarioInLayout {
         if self.mixed {
-            self.mix.scenario(seed)
+            draw_mixed(&self.mix, seed)
         } else {
-            Scenario::draw(self.fixed(), seed)
+            Scenario::draw(self.fixed(), seed).into()
         }
     }
 
