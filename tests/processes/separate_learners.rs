@@ -159,6 +159,25 @@ fn an_idle_cluster_replaces_a_learner_and_an_acceptor_and_keeps_its_roles() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
+fn a_learner_votes_in_place_of_a_removed_acceptor_until_a_node_is_added() {
+    let flags = "--mode fab --window 32 --checkpoint-every 8";
+    let Apart { mut testnet, .. } = Apart::start(flags, 4, 6);
+    let has_roles = |testnet: &Testnet, node, roles: &str| {
+        testnet.wait_until(node, roles, |status| status["roles"] == roles);
+    };
+    change(&testnet, "remove 9");
+    has_roles(&testnet, 0, "proposer, acceptor, learner");
+    has_roles(&testnet, 1, "proposer, learner");
+    has_roles(&testnet, 4, "acceptor");
+    let (new, member) = testnet.newcomer();
+    change(&testnet, &format!("add {member}"));
+    has_roles(&testnet, new, "acceptor");
+    has_roles(&testnet, 0, "proposer, learner");
+    assert_eq!(testnet.answer("incr n"), "1\n");
+}
+
+#[test]
 fn what_needs_learners_that_vote_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let create = |flags: &str| {

@@ -51,13 +51,17 @@ impl RoleLayout {
     }
 }
 
-/// Gives out the roles. `Successor::assign_roles` lets acceptors propose. But where no acceptor
-/// learns, the learners must propose, because only they can lead an idle order to the end of an epoch.
+/// Gives out the roles. `Successor::assign_roles` lets acceptors propose. But separate learners must
+/// propose, because only they can lead an idle order to the end of an epoch. That still holds while a
+/// lack of nodes gives some of them a vote.
 pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
     let leader = next.first_leader;
+    let stays_apart = has_separate_learners(now) && next.model != FaultModel::Lean;
+    if stays_apart {
+        let_newcomers_vote(next, nodes);
+    }
     next.assign_roles(now, nodes);
-    let is_shared = |member: &Member| member.roles.acceptor && member.roles.learner;
-    if next.model == FaultModel::Lean || next.members.iter().any(is_shared) {
+    if next.model == FaultModel::Lean || !stays_apart && next.members.iter().any(is_shared) {
         return;
     }
     let learners = next.members.iter().filter(|member| member.roles.learner);
@@ -66,7 +70,7 @@ pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
         .proposers(next.f)
         .saturating_sub(learners.count());
     for roles in next.members.iter_mut().map(|member| &mut member.roles) {
-        let is_needed = roles.acceptor && lacking > 0;
+        let is_needed = roles.acceptor && !roles.learner && lacking > 0;
         lacking -= usize::from(is_needed);
         roles.proposer = roles.learner || is_needed || roles.proposer && !roles.acceptor;
     }
@@ -76,4 +80,35 @@ pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
     let candidates = staying.iter().filter(learns);
     let first = candidates.min_by_key(|node| *node != leader);
     next.first_leader = first.unwrap_or(next.first_leader);
+}
+
+/// Whether a learner proposes in place of an acceptor. `Successor::assign_roles` never arranges that.
+fn has_separate_learners(cluster: &Configuration) -> bool {
+    let roles = || cluster.members().iter().map(|member| member.roles);
+    roles().any(|roles| roles.learner && roles.proposer && !roles.acceptor)
+        && roles().any(|roles| roles.acceptor && !roles.proposer)
+}
+
+/// New nodes fill the places of acceptors, and then take over the votes of learners.
+fn let_newcomers_vote(next: &mut Successor, nodes: NodeSet) {
+    let needed = next.model.acceptors(next.f);
+    let places = Vec::from_iter(nodes.iter().map(|node| usize::from(node.0)));
+    let members = &mut next.members;
+    for &new in &places {
+        if members[new].is_present() {
+            continue;
+        }
+        let acceptors = places.iter().filter(|at| members[**at].roles.acceptor);
+        if acceptors.count() >= needed {
+            let Some(&shared) = places.iter().find(|at| is_shared(&members[**at])) else {
+                return;
+            };
+            members[shared].roles.acceptor = false;
+        }
+        members[new].roles.acceptor = true;
+    }
+}
+
+fn is_shared(member: &Member) -> bool {
+    member.roles.acceptor && member.roles.learner
 }
