@@ -2,9 +2,13 @@
 
 use std::fs::{self, File};
 
+use twostep_engine::__private::order::newest_decree;
+use twostep_engine::types::Decree;
+use twostep_engine::{Client, ClientFolder};
+
 use crate::members::change;
 use crate::order::{follow, lines};
-use crate::support::{Testnet, base_port, run, twostep};
+use crate::support::{PATIENCE, Testnet, base_port, run, twostep};
 
 /// The learners are the first nodes.
 struct Apart {
@@ -43,6 +47,17 @@ impl Apart {
         usize::try_from(leader.unwrap()).unwrap()
     }
 
+    /// This asks the acceptors, and has no ordered call to fall back on.
+    fn newest_decree(&self) -> Decree {
+        let folder = ClientFolder::load(&self.testnet.client(0)).unwrap();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().build().unwrap().block_on(async {
+            let client = Client::connect(folder.options().unwrap()).await.unwrap();
+            let read = tokio::time::timeout(PATIENCE, newest_decree(&client)).await;
+            read.expect("enough acceptors answer").unwrap()
+        })
+    }
+
     /// Kills and restarts an acceptor, the leader, a learner, and then one of each role at once.
     /// `write` and a fresh read must succeed while they are down.
     fn survive_faults(&mut self, write: impl Fn(&Testnet, u8)) {
@@ -60,8 +75,7 @@ impl Apart {
             };
             victims.iter().for_each(|node| self.testnet.kill(*node));
             write(&self.testnet, round);
-            // This asks the acceptors, and has no ordered call to fall back on.
-            follow(&self.testnet, "--from newest --until newest");
+            assert!(self.newest_decree() >= Decree(round.into()));
             victims
                 .iter()
                 .for_each(|node| self.testnet.start(*node, ""));
@@ -145,6 +159,25 @@ fn an_idle_cluster_replaces_a_learner_and_an_acceptor_and_keeps_its_roles() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
+fn a_learner_votes_in_place_of_a_removed_acceptor_until_a_node_is_added() {
+    let flags = "--mode fab --window 32 --checkpoint-every 8";
+    let Apart { mut testnet, .. } = Apart::start(flags, 4, 6);
+    let has_roles = |testnet: &Testnet, node, roles: &str| {
+        testnet.wait_until(node, roles, |status| status["roles"] == roles);
+    };
+    change(&testnet, "remove 9");
+    has_roles(&testnet, 0, "proposer, acceptor, learner");
+    has_roles(&testnet, 1, "proposer, learner");
+    has_roles(&testnet, 4, "acceptor");
+    let (new, member) = testnet.newcomer();
+    change(&testnet, &format!("add {member}"));
+    has_roles(&testnet, new, "acceptor");
+    has_roles(&testnet, 0, "proposer, learner");
+    assert_eq!(testnet.answer("incr n"), "1\n");
+}
+
+#[test]
 fn what_needs_learners_that_vote_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let create = |flags: &str| {
@@ -157,6 +190,6 @@ fn what_needs_learners_that_vote_is_refused() {
     create("--mode fab --f 25").refused("128");
     assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     create("--mode fab").ok();
-    let client = twostep_engine::ClientFolder::load(&dir.path().join("client-0"));
+    let client = ClientFolder::load(&dir.path().join("client-0"));
     assert!(!client.unwrap().cluster.tentative);
 }
