@@ -17,8 +17,6 @@ ON_LOOPBACK = {
     "--lanes 2": "io_uring",
     "--pin auto": "io_uring",
     "--spin-us 50": "io_uring",
-    "--journal-segment-bytes 4MiB": "io_uring",
-    "--log-bytes 256MiB": "io_uring",
 }
 WITH_ALL_CORES = {
     "lanes=1": "io_uring",

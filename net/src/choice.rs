@@ -3,8 +3,8 @@
 //! If the system refuses `io_uring` (an old kernel, the sysctl `kernel.io_uring_disabled`, a
 //! container's seccomp profile), the loop runs on mio and reports why.
 //!
-//! `auto` prefers `io_uring`. One system call for each turn, in place of several, shortens a lone call.
-//! Under load TCP itself dominates, and both drivers are equally fast.
+//! `auto` prefers `io_uring`. It makes one system call for each turn, in place of several. On two cores,
+//! both drivers are equally fast (`bench/measurements.md`).
 
 use std::io;
 
@@ -45,7 +45,7 @@ fn open_with(
     }
     let (granted, refused) = match choice {
         DriverChoice::Mio => return mio("asked for".to_owned()),
-        DriverChoice::Auto => ("measured best", "io_uring is refused"),
+        DriverChoice::Auto => ("the default", "io_uring is refused"),
         DriverChoice::Uring => ("asked for", "io_uring was asked for and is refused"),
     };
     match uring() {

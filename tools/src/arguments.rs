@@ -135,7 +135,7 @@ impl CarrierFlags {
 enum TransportFlag {
     /// The best choice on most networks
     Tcp,
-    /// For lossy networks: a lost packet does not delay later ones. Linux only
+    /// For heavy loads on lossy networks: a lost packet does not delay later ones. Linux only
     Udp,
 }
 

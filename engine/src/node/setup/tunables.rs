@@ -74,7 +74,7 @@ tunables! {
     advertise: Option<Address> = None, "ADDR", "Address to listen on and announce to peers and clients, instead of the address in the cluster file. Set it after moving the node";
     ops: Option<SocketAddr> = None, "ADDR", "Address of the operations port, which serves /metrics, /healthz, /readyz, /status and a live page. It is read-only but has no authentication, so use a private address such as 127.0.0.1:27200. In a testnet, node K gets this port plus K";
     t0_ms: u64 = 0, "MS", "Base interval for all timeouts and retransmissions, about ten round trips. 0 derives it from measured round trips. Set it only to make tests repeatable";
-    in_flight: u64 = 16, "DECREES", "How many decrees the leader may propose before f+1 learners acknowledge them. Raise it on networks with long round trips";
+    in_flight: u64 = 16, "DECREES", "How many decrees the leader may propose before f+1 learners acknowledge them. On long round trips the leader allows more by itself";
     waiting_bundles: usize = 16_384, "BUNDLES", "Maximum number of bundles (batches of one client's requests) in the leader's queue. When the queue is full, the leader answers `busy`. Raise it to absorb bursts";
     waiting_bytes: usize = 64 << 20, "BYTES", "Maximum size of the leader's request queue. Raise it for large requests";
     log_decrees: usize = 1 << 20, "DECREES", "Number of decrees that a learner keeps for lagging peers, in addition to those after its second newest certified snapshot. Lower it to save memory";
