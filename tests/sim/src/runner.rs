@@ -150,7 +150,7 @@ pub fn run_seed(options: &SimOptions, seed: u64) -> SeedReport {
 
 /// Runs a scenario with its Byzantine nodes.
 pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
-    ScenarioInLayout::from(scenario).run(seed)
+    ScenarioInLayout::by_topology(scenario).run(seed)
 }
 
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
@@ -173,7 +173,7 @@ pub fn trace_byzantine(
     seed: u64,
     out: &mut dyn Write,
 ) -> io::Result<SeedReport> {
-    ScenarioInLayout::from(scenario).trace(seed, out)
+    ScenarioInLayout::by_topology(scenario).trace(seed, out)
 }
 
 impl ScenarioInLayout {

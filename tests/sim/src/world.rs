@@ -243,7 +243,12 @@ impl<'f> World<'f> {
         factory: &'f dyn NodeFactory,
         keep_lines: bool,
     ) -> World<'f> {
-        World::with_operator(scenario.into(), seed, factory, (keep_lines, false))
+        World::with_operator(
+            ScenarioInLayout::by_topology(scenario),
+            seed,
+            factory,
+            (keep_lines, false),
+        )
     }
 
     /// With an operator, the seed also draws the options of the nodes, a distant client, and an ending.

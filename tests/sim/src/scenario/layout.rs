@@ -24,8 +24,8 @@ pub struct ScenarioInLayout {
     pub layout: Layout,
 }
 
-impl From<Scenario> for ScenarioInLayout {
-    fn from(scenario: Scenario) -> ScenarioInLayout {
+impl ScenarioInLayout {
+    pub fn by_topology(scenario: Scenario) -> ScenarioInLayout {
         let layout = Layout::ByTopology;
         ScenarioInLayout { scenario, layout }
     }

@@ -145,7 +145,7 @@ impl Worlds {
         if self.mixed {
             draw_mixed(&self.mix, seed)
         } else {
-            Scenario::draw(self.fixed(), seed).into()
+            ScenarioInLayout::by_topology(Scenario::draw(self.fixed(), seed))
         }
     }
 
