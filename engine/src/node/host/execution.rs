@@ -28,47 +28,21 @@ use twostep_protocol::__private::Usage;
 use super::outcome::{ExecutionOutcome, Spare};
 use super::snapshots::{Install, SnapshotWork};
 use super::tasks::{DigestSource, ReportPlace, State, Task};
+pub use super::tasks::{ExecutionReport, NodeExecutor};
 use crate::configuration::Configuration;
 use crate::disk::lock;
-use crate::execution::executor::Executor;
-use crate::execution::state_machine::StateMachine;
 use crate::machine::Question;
 use crate::message::batch::Batch;
 use crate::node::NodeError;
 use crate::platform::{Background, Next, Worker};
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::{Decree, Digest, Timestamp};
+use crate::types::{Decree, Timestamp};
 
 /// The maximum number of open questions. The host drops further ones, and their senders retry.
 const QUESTIONS_MAX: usize = 1024;
 /// How many tasks the thread can do before the loop takes an outcome: the default window of decrees,
 /// and as many questions.
 const SENT_MAX: usize = 512;
-
-/// One type for all state machines: the compiler builds the node once, in this crate.
-pub type NodeExecutor = Executor<Box<dyn StateMachine>>;
-
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ExecutionReport {
-    pub executed: Decree,
-    /// The digest of all replies up to `executed`.
-    pub results: Option<Digest>,
-    /// [`Executor::digests`], if the request asked for them and the state can be read.
-    pub state: Option<StateDigests>,
-    pub operations: u64,
-    pub time: Timestamp,
-    /// The CPU time of the thread that executes. Microseconds.
-    pub cpu_us: u64,
-    pub questions_dropped: u64,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct StateDigests {
-    /// The digest of the executor's tables together with the state machine.
-    pub whole: Digest,
-    /// The digest of the state machine alone.
-    pub machine: Digest,
-}
 
 /// The loop's handle to the executor and its thread.
 pub(crate) struct Execution {

@@ -6,19 +6,45 @@ use std::time::Instant;
 
 use twostep_net::{WakeUp, queue};
 
-use super::execution::{ExecutionReport, NodeExecutor, StateDigests};
 use super::outcome::{ExecutionOutcome, Spare};
 use super::snapshots::{Install, SnapshotWork};
 use crate::configuration::Configuration;
 use crate::disk::lock;
+use crate::execution::executor::Executor;
+use crate::execution::state_machine::StateMachine;
 use crate::machine::Question;
 use crate::message::batch::Batch;
 use crate::node::observe::refused_time::thread_time;
 use crate::platform::{self, Background, Next, Worker};
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::Decree;
+use crate::types::{Decree, Digest, Timestamp};
 
 const DIGEST_NICENESS: i32 = 5;
+
+/// One type for all state machines: the compiler builds the node once, in this crate.
+pub type NodeExecutor = Executor<Box<dyn StateMachine>>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExecutionReport {
+    pub executed: Decree,
+    /// The digest of all replies up to `executed`.
+    pub results: Option<Digest>,
+    /// [`Executor::digests`], if the request asked for them and the state can be read.
+    pub state: Option<StateDigests>,
+    pub operations: u64,
+    pub time: Timestamp,
+    /// The CPU time of the thread that executes. Microseconds.
+    pub cpu_us: u64,
+    pub questions_dropped: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct StateDigests {
+    /// The digest of the executor's tables together with the state machine.
+    pub whole: Digest,
+    /// The digest of the state machine alone.
+    pub machine: Digest,
+}
 
 pub(super) enum Task {
     Execute(Decree, Batch),

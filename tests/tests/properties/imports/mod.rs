@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 38] = [
+const HOSTS: [&str; 37] = [
     "__private.rs",
     "node",
     "discovery",
@@ -35,7 +35,6 @@ const HOSTS: [&str; 38] = [
     "client/timer.rs",
     "client/consumers/requests.rs",
     "client/extent.rs",
-    "execution/meter.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
     "execution/type_check/omissions.rs",
