@@ -8,7 +8,7 @@
 //!
 //! While no task is open, the owner holds the state, and uses it without any atomic operation. It
 //! gives the state away before it sends the first task. The delegate takes the state for each task,
-//! and puts it back before it sends the outcome. So whoever needs the state finds it.
+//! and puts it back before it sends the outcome. So each side finds the state when it needs it.
 //!
 //! Both queues have room for all tasks that are between the two ends, so no send finds a queue full.
 //! Further tasks wait at the owner, whose caller bounds them.

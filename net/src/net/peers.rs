@@ -82,8 +82,8 @@ impl Net {
     }
 
     /// Connects to `party` at `address`, and reconnects after each loss until
-    /// [`undial`](Self::undial). Each retry resolves a name anew, and tries all its addresses, 250 ms
-    /// apart. Two nodes may dial each other, and get one link.
+    /// [`undial`](Self::undial). Each retry resolves the name again, and tries up to eight of its
+    /// addresses, 250 ms apart. Two nodes may dial each other, and get one link.
     /// [`crate::dials`] says which side tries first.
     pub fn dial(&mut self, party: Party, address: impl Into<Address>) {
         let (now, address) = (self.now, address.into());

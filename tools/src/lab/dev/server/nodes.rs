@@ -21,7 +21,7 @@ use crate::lab::process::LocalNode;
 
 /// A node replays its journal before it answers.
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// After this time, the server no longer waits for the last f nodes.
+/// The server waits this long for the last f nodes.
 const ALL_READY_WITHIN: Duration = Duration::from_secs(10);
 const STOP_WITHIN: Duration = Duration::from_secs(8);
 

@@ -92,7 +92,7 @@ pub fn in_words(cluster: &ClusterFile, drivers: &Drivers) -> String {
     )
 }
 
-/// Numbers and switches have several spellings, so they are shown anew.
+/// Numbers and switches have several spellings, so this returns the one that [`FLAGS`] uses.
 fn given(matches: &ArgMatches, flag: &str) -> Option<String> {
     if matches.value_source(flag) != Some(ValueSource::CommandLine) {
         return None;
