@@ -193,6 +193,37 @@ impl Proposer {
         self.waiting.len()
     }
 
+    /// Whether bundles wait, other than those of clients that lack credit.
+    pub(super) fn has_work(&self) -> bool {
+        self.waiting.ready_bytes() > 0
+    }
+
+    /// A client gets no turn while its next bundle would bring its unmetered bytes above `bytes`. One
+    /// bundle may always go alone. This holds only while there is a default credit.
+    #[allow(dead_code)]
+    pub(crate) fn set_credit(&mut self, client: ClientId, bytes: u64, now: Time) {
+        self.waiting.set_credit(client, bytes, now);
+    }
+
+    /// The credit of the clients that have none of their own. It outlasts a regency. None ends the
+    /// metering, and forgets all credits and counts.
+    #[allow(dead_code)]
+    pub(crate) fn set_default_credit(&mut self, bytes: Option<u64>) {
+        self.waiting.set_default_credit(bytes);
+    }
+
+    /// The gate has seen what became of so many bytes of a client's bundles.
+    #[allow(dead_code)]
+    pub(crate) fn on_metered(&mut self, client: ClientId, bytes: u64, now: Time) {
+        self.waiting.on_metered(client, bytes, now);
+    }
+
+    /// The bytes of a client's bundles that it has proposed in this regency, and that are not metered.
+    #[allow(dead_code)]
+    pub(crate) fn unmetered_bytes(&self, client: ClientId) -> u64 {
+        self.waiting.unmetered_bytes(client)
+    }
+
     pub fn proposed(&self) -> Decree {
         self.proposed
     }
@@ -233,16 +264,12 @@ impl Proposer {
         if !self.waiting.has_turns() {
             return None;
         }
-        let room = match self.pacer.room(self.waiting.bytes(), now) {
+        let ready = self.waiting.ready_bytes();
+        let room = match self.pacer.room(ready, now) {
             Room::Bytes(room) => room,
             Room::Until(at) => {
                 self.next_at = at;
-                if self
-                    .pacer
-                    .window
-                    .room_for(self.waiting.bytes(), now)
-                    .is_none()
-                {
+                if self.pacer.window.room_for(ready, now).is_none() {
                     self.shards.on_wait(&self.pacer.window, now);
                 }
                 return None;
@@ -259,7 +286,7 @@ impl Proposer {
         let batch = Batch::assemble(time, pool, scope, &mut self.next, bytes_max);
         assert!(self.next.is_empty(), "all of them fit");
         self.take_decree(decree, &batch);
-        let busy = self.waiting() > 0;
+        let busy = self.has_work();
         self.pacer.on_sent(decree.0, batch.bundles_len(), busy, now);
         Some((decree, batch, since))
     }
@@ -319,9 +346,8 @@ impl Proposer {
         if !self.waiting.grants(client, every, now) {
             return None;
         }
-        let bytes = self
-            .pacer
-            .share(self.waiting.bytes(), self.waiting.active(), listed());
+        let ready = self.waiting.ready_bytes();
+        let bytes = self.pacer.share(ready, self.waiting.active(), listed());
         Some(u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 
@@ -353,7 +379,9 @@ impl Proposer {
     /// Another proposer leads. It recovers the proposals, and the clients send their bundles to it.
     pub fn step_down(&mut self) {
         self.proposals.clear();
+        let credit = self.waiting.default_credit();
         self.waiting = WaitingBundles::default();
+        self.waiting.set_default_credit(credit);
         self.seen.clear();
         self.resend = Earliest::default();
         self.pacer.window.clear();

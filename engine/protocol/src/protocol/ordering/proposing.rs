@@ -43,11 +43,11 @@ impl Ordering {
         }
     }
 
-    /// Proposes NOOPs up to `up_to`, while no bundle waits.
+    /// Proposes NOOPs up to `up_to`, while no bundle is ready.
     pub fn fill(&mut self, up_to: Decree, turn: &mut Turn<'_>) {
         let progress = self.landed(turn.member);
         let time = self.agreed_time.choose(turn.now);
-        while let Some(proposer) = self.proposer.as_mut().filter(|one| one.waiting() == 0)
+        while let Some(proposer) = self.proposer.as_mut().filter(|one| !one.has_work())
             && proposer.proposed() < up_to
             && let Some(decree) = proposer.fill(progress, turn.member.tuning.in_flight_max)
         {

@@ -7,6 +7,7 @@
 //! | a tracked retry arrives | the same, in a queue and a room of its own: the other proposers judge a leader by them |
 //! | a decree has room | the client that was served least, by cost, is next; its retries go first |
 //! | retries are urgent | they go before the bundles of all clients, the oldest first |
+//! | the next bundle would exceed its client's credit | the client waits, with its retries, until the gate has metered enough; one bundle may always go alone |
 //! | a client has its share in flight | it waits, except for tracked retries, until f+1 learners acknowledge some of it, and then as long again as that took, up to [`REST_MAX`] |
 //!
 //! The turns are those of start-time fair queueing: a client's place rises by the cost of each of
@@ -91,6 +92,12 @@ pub struct WaitingBundles {
     /// When the newest bundle came from another client than the one before.
     shared_at: Option<Time>,
     pub(super) retries_first: bool,
+    /// The credit of the clients that have none of their own. None: nothing is metered.
+    default_credit: Option<u64>,
+    /// The clients whose next bundle exceeds their credit.
+    held: BTreeSet<ClientId>,
+    /// When a client was last lined up.
+    lined_up_at: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +112,9 @@ struct Client {
     done: u64,
     /// When it was told how much it may have in flight.
     granted_at: Option<Time>,
+    /// The bytes that were proposed, and that the gate has not reported back.
+    unmetered_bytes: u64,
+    credit: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -137,6 +147,14 @@ impl Client {
     fn waits(&self) -> bool {
         self.queues.iter().any(|queue| queue.size.bundles > 0)
     }
+
+    /// Whether its next bundle has to wait for the gate.
+    fn lacks_credit(&self, default_credit: u64) -> bool {
+        let next = self.queues.iter().find_map(|queue| queue.waiting.front());
+        let credit = self.credit.unwrap_or(default_credit);
+        self.unmetered_bytes > 0
+            && next.is_some_and(|next| self.unmetered_bytes + next.bundle.len() as u64 > credit)
+    }
 }
 
 impl WaitingBundles {
@@ -146,6 +164,12 @@ impl WaitingBundles {
 
     pub fn bytes(&self) -> usize {
         self.sizes.iter().map(|size| size.bytes).sum()
+    }
+
+    /// The bytes that wait, without those of clients that lack credit.
+    pub fn ready_bytes(&self) -> usize {
+        let held = self.held.iter().flat_map(|id| &self.clients[id].queues);
+        self.bytes() - held.map(|queue| queue.size.bytes).sum::<usize>()
     }
 
     /// Whether a client waits that may be served now.
@@ -216,6 +240,9 @@ impl WaitingBundles {
                 queue.waiting.shrink_to(KEPT_MAX);
             }
             client.in_flight += cost;
+            if self.default_credit.is_some() {
+                client.unmetered_bytes += len as u64;
+            }
             client.place = place + cost as u64;
             client.has_turn = false;
             self.served = self.turns.first().map_or(place, |(first, _)| *first);
@@ -234,11 +261,50 @@ impl WaitingBundles {
         if !self.retries_first || self.sizes[RETRIES].bundles == 0 {
             return self.turns.first().copied();
         }
-        let oldest = self.clients.iter().filter_map(|(id, client)| {
-            let retry = client.queues[RETRIES].waiting.front()?;
-            Some((retry.since, (client.place, *id)))
+        let oldest = self.turns.iter().filter_map(|turn @ (_, id)| {
+            let retry = self.clients[id].queues[RETRIES].waiting.front()?;
+            Some((retry.since, turn))
         });
-        oldest.min().map(|(_, turn)| turn)
+        let oldest = oldest.min().map(|(_, turn)| turn);
+        oldest.or(self.turns.first()).copied()
+    }
+
+    pub fn set_credit(&mut self, id: ClientId, bytes: u64, now: Time) {
+        self.clients.entry(id).or_default().credit = Some(bytes);
+        self.line_up(id, now);
+    }
+
+    pub fn default_credit(&self) -> Option<u64> {
+        self.default_credit
+    }
+
+    /// None also forgets the credit and the count of each client.
+    pub fn set_default_credit(&mut self, bytes: Option<u64>) {
+        if std::mem::replace(&mut self.default_credit, bytes) == bytes {
+            return;
+        }
+        if bytes.is_none() {
+            for client in self.clients.values_mut() {
+                client.credit = None;
+                client.unmetered_bytes = 0;
+            }
+        }
+        let ids: Vec<_> = self.clients.keys().copied().collect();
+        for id in ids {
+            self.line_up(id, self.lined_up_at.unwrap_or(Time(0)));
+        }
+    }
+
+    pub fn on_metered(&mut self, id: ClientId, bytes: u64, now: Time) {
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.unmetered_bytes = client.unmetered_bytes.saturating_sub(bytes);
+            self.line_up(id, now);
+        }
+    }
+
+    pub fn unmetered_bytes(&self, id: ClientId) -> u64 {
+        let client = self.clients.get(&id);
+        client.map_or(0, |client| client.unmetered_bytes)
     }
 
     /// f+1 learners acknowledged everything up to `progress`.
@@ -318,12 +384,25 @@ impl WaitingBundles {
         if !client.waits() && std::mem::take(&mut client.has_turn) {
             self.turns.remove(&(client.place, id));
         }
+        self.line_up(id, self.lined_up_at.unwrap_or(Time(0)));
     }
 
     /// Gives a client its turn, if it waits for one and may have it.
     fn line_up(&mut self, id: ClientId, now: Time) {
         let share = self.share(now);
+        self.lined_up_at = Some(now);
         let client = self.clients.get_mut(&id).expect("it sent a bundle");
+        if self
+            .default_credit
+            .is_some_and(|credit| client.lacks_credit(credit))
+        {
+            self.held.insert(id);
+            if std::mem::take(&mut client.has_turn) {
+                self.turns.remove(&(client.place, id));
+            }
+            return;
+        }
+        self.held.remove(&id);
         let tracked = client.queues[RETRIES].size.bundles > 0;
         let rests = self.resting.is_some_and(|(_, resting)| resting == id);
         let allowed = tracked || client.in_flight < share && !rests;

@@ -212,3 +212,68 @@ fn dropped_bundles_leave_no_trace() {
     waiting.put(GREEDY, 9, 0).unwrap();
     assert_eq!(waiting.next(2, Time(0)), [(GREEDY, 9)]);
 }
+
+/// GREEDY has four bundles waiting, and credit for two. Also returns the length of one.
+fn with_credit_for_two() -> (WaitingBundles, u64) {
+    let mut waiting = WaitingBundles::default();
+    let len = bundle(GREEDY, 0, 1, 100).len() as u64;
+    waiting.set_default_credit(Some(2 * len));
+    (0..4).for_each(|seq| waiting.put(GREEDY, seq, 100).unwrap());
+    (waiting, len)
+}
+
+#[test]
+fn a_client_without_credit_waits_for_the_gate_and_holds_up_nobody() {
+    let (mut waiting, len) = with_credit_for_two();
+    assert_eq!(waiting.next(1, Time(0)), [(GREEDY, 0), (GREEDY, 1)]);
+    assert_eq!(waiting.unmetered_bytes(GREEDY), 2 * len);
+    waiting.on_progress(Decree(1), Time(0));
+    assert!(!waiting.has_turns());
+    assert_eq!(waiting.ready_bytes(), 0);
+    waiting.put(BOB, 7, 0).unwrap();
+    assert_eq!(waiting.next(2, Time(0)), [(BOB, 7)]);
+    waiting.on_metered(GREEDY, len - 1, Time(0));
+    assert!(!waiting.has_turns());
+    waiting.on_metered(GREEDY, 1, Time(0));
+    assert_eq!(waiting.next(3, Time(0)), [(GREEDY, 2)]);
+    waiting.set_credit(GREEDY, 3 * len, Time(0));
+    assert_eq!(waiting.next(4, Time(0)), [(GREEDY, 3)]);
+}
+
+#[test]
+fn one_bundle_may_always_go_alone() {
+    let (mut waiting, _) = with_credit_for_two();
+    waiting.set_credit(GREEDY, 0, Time(0));
+    for seq in 0..4 {
+        assert_eq!(waiting.next(seq + 1, Time(0)), [(GREEDY, seq)]);
+        waiting.on_metered(GREEDY, u64::MAX, Time(0));
+    }
+}
+
+#[test]
+fn urgent_retries_need_credit_too() {
+    let (mut waiting, len) = with_credit_for_two();
+    waiting.retries_first = true;
+    waiting.next(1, Time(0));
+    waiting.on_metered(GREEDY, len, Time(0));
+    assert!(waiting.has_turns());
+    let (retry, tuning) = (bundle(GREEDY, 9, 1, 101), Tuning::default());
+    waiting.add(retry, true, Time(0), &tuning).unwrap();
+    waiting.put(BOB, 7, 0).unwrap();
+    assert_eq!(waiting.next(2, Time(0)), [(BOB, 7)]);
+    waiting.drop_of(GREEDY, |bundle| bundle.len() as u64 > len);
+    assert_eq!(waiting.next(3, Time(0)), [(GREEDY, 2)]);
+}
+
+#[test]
+fn without_a_default_credit_nothing_is_metered() {
+    let (mut waiting, _) = with_credit_for_two();
+    waiting.set_credit(GREEDY, 0, Time(0));
+    assert_eq!(waiting.next(1, Time(0)).len(), 1);
+    waiting.set_default_credit(None);
+    assert_eq!(waiting.next(2, Time(0)).len(), 3);
+    assert_eq!(waiting.unmetered_bytes(GREEDY), 0);
+    waiting.set_default_credit(Some(u64::MAX));
+    (4..6).for_each(|seq| waiting.put(GREEDY, seq, 100).unwrap());
+    assert_eq!(waiting.next(3, Time(0)).len(), 2, "its own credit is gone");
+}
