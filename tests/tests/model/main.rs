@@ -17,7 +17,8 @@
 //! Another one, `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes
 //! it. `model/clocks.rs` has the clocks of mode `lean`. `model/tentative.rs` searches chains of
 //! tentative answers. `model/late_copies.rs` has appends that outlive their keys, and
-//! `model/producers.rs` named producers. `model/salvage.rs` settles a decree from the votes of a
+//! `model/producers.rs` named producers. `model/usage.rs` has the debts of the gate.
+//! `model/salvage.rs` settles a decree from the votes of a
 //! few survivors. The rest of this page is about one decree in modes `fab` and `crash`.
 //!
 //! # What a state is
@@ -105,6 +106,7 @@ mod salvage;
 mod search;
 mod tentative;
 mod trusted_learners;
+mod usage;
 mod voucher;
 mod walk;
 mod words;
