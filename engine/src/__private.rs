@@ -300,10 +300,16 @@ pub mod order {
     #[cfg(feature = "store")]
     pub use crate::store::key_value::changes::keys_of;
     use crate::types::{Decree, Time};
+    pub use twostep_protocol::__private::Allowances;
 
     /// Gives a new executor a table of keys that a simulated run can fill.
     pub fn limit_keys<S: crate::StateMachine>(executor: &mut Executor<S>, limits: KeyLimits) {
         executor.key_limits = limits;
+    }
+
+    /// Gives the gate of a new executor's node allowances that a simulated run can use up.
+    pub fn limit_waste<S: crate::StateMachine>(executor: &mut Executor<S>, allowances: Allowances) {
+        executor.set_allowances(allowances);
     }
 
     /// No call that has ended has a later decree. It waits while too few learners answer.

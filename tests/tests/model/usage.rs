@@ -138,7 +138,9 @@ impl State {
 }
 
 /// Visits each state, and returns their number.
-fn visit(steps: impl Fn(&State) -> Result<Vec<State>, &'static str>) -> Result<usize, &'static str> {
+fn visit(
+    steps: impl Fn(&State) -> Result<Vec<State>, &'static str>,
+) -> Result<usize, &'static str> {
     let mut seen = BTreeSet::new();
     let mut waiting = VecDeque::from([State::default()]);
     while let Some(state) = waiting.pop_front() {

@@ -4,7 +4,7 @@ use twostep_net::pool::Body;
 
 use super::vote::{Proposal, ReceivedProposal, Vote};
 use crate::machine::{Event, Question, Refusal};
-use crate::message::batch::{Batch, Bundle};
+use crate::message::batch::Batch;
 use crate::message::{Message, ProofOfLeadership, RequestNames};
 use crate::protocol::SubProtocols;
 use crate::protocol::client_auth::prechecked::{Content, Prechecked};
@@ -246,11 +246,7 @@ impl SubProtocols {
                 retry: false,
                 bundle,
             } => self.on_forwarded(from, bundle, turn),
-            Message::Submit { bundle, .. } => {
-                let member = turn.member;
-                let passes = |bundle: &Bundle| self.gate.passes(bundle, member);
-                change.on_relayed_retry(from, bundle, passes, ordering, turn)
-            }
+            Message::Submit { bundle, .. } => self.on_relayed(from, bundle, turn),
             Message::Relay { client, bundle } => change.on_relay(from, client, bundle, turn),
             Message::AskRelay { client, bundle } => {
                 change.on_ask_relay(from, client, &bundle, turn)

@@ -3,12 +3,14 @@
 //! ```text
 //! client ──signed bundle──► another proposer ──► the leader ──► its session table ──► its queue
 //! ```
+//!
+//! A relayed retry that the leader has no room to track takes the same way.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::machine::{Refusal, Replies};
 use crate::message::batch::Bundle;
-use crate::message::{Message, RequestNames};
+use crate::message::{Message, NAMES_MAX, RequestNames};
 use crate::protocol::SubProtocols;
 use crate::protocol::member::Member;
 use crate::protocol::regency_change::retries::{is_signed, look_up};
@@ -36,10 +38,24 @@ struct Forwarded {
     number: Seq,
     from: NodeId,
     at: Time,
+    /// How many of its requests are looked up.
+    requests: usize,
     bundle: Bundle,
 }
 
 impl Forwarding {
+    /// Whether another bundle of this sender may wait for the session table.
+    fn check_room(&mut self, from: NodeId, turn: &Turn<'_>) -> Result<(), Refusal> {
+        let member = turn.member;
+        self.asked
+            .retain(|one| turn.now.since(one.at) < member.interval() * 4);
+        let asked = self.asked.iter().filter(|one| one.from == from);
+        if asked.map(|one| weight(&one.bundle, member)).sum::<usize>() >= WEIGHT_MAX {
+            return Err(Refusal::Share);
+        }
+        Ok(())
+    }
+
     /// The bundles of these clients have arrived, so they may send more.
     pub fn on_executed(&mut self, replies: &Replies) {
         if !self.sent.is_empty() {
@@ -81,51 +97,95 @@ impl SubProtocols {
         bytes: &[u8],
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
-        let (member, now) = (turn.member, turn.now);
+        let member = turn.member;
         if !member.proposers().contains(from) {
             return Err(Refusal::Role);
         }
-        let leads = self.regency_change.takes_bundles();
-        let proposer = self.ordering.proposer.as_ref().filter(|_| leads);
-        let proposer = proposer.ok_or(Refusal::NotLeader)?;
-        let own = &mut self.forwarding;
-        own.asked
-            .retain(|one| now.since(one.at) < member.interval() * 4);
-        let asked = own.asked.iter().filter(|one| one.from == from);
-        if asked.map(|one| weight(&one.bundle, member)).sum::<usize>() >= WEIGHT_MAX {
-            return Err(Refusal::Share);
+        if !self.regency_change.takes_bundles() {
+            return Err(Refusal::NotLeader);
         }
+        self.forwarding.check_room(from, turn)?;
         let bundle = member.parse_bundle(bytes)?;
+        member.verifier.admit(bundle.view().client)?;
+        let first = bundle.view().requests().next();
+        let first = first.filter(|_| is_signed(&bundle, member));
+        let names = first.map(|one| vec![(one.session, one.seq)]);
+        self.look_up_forwarded(from, bundle, &names.ok_or(Refusal::Unauthentic)?, turn)
+    }
+
+    /// Another proposer sends a retry that this one lacked.
+    pub(super) fn on_relayed(
+        &mut self,
+        from: NodeId,
+        bytes: &[u8],
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let (member, change) = (turn.member, &self.regency_change);
+        let passes = |bundle: &Bundle| self.gate.passes(bundle, member);
+        match change.verify_relayed(from, bytes, passes, &mut self.ordering, turn)? {
+            Some(bundle) if self.gate.holds(bundle.view().client) => {
+                self.gate.hold(Some(from), bundle, turn)
+            }
+            Some(bundle) => self.take_relayed(from, bundle, turn),
+            None => Ok(()),
+        }
+    }
+
+    /// A leader treats what it does not track of a verified retry as a forwarded bundle.
+    pub(super) fn take_relayed(
+        &mut self,
+        from: NodeId,
+        bundle: Bundle,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let change = &mut self.regency_change;
+        let Some(untracked) = change.on_relayed_retry(from, bundle, &mut self.ordering, turn)
+        else {
+            return Ok(());
+        };
+        self.forwarding.check_room(from, turn)?;
+        let view = untracked.bundle.view();
+        let named = view.requests().filter(|one| one.session != SessionId::NONE);
+        let mut names = Vec::from_iter(named.map(|one| (one.session, one.seq)));
+        // The other proposer tracks the first requests, and an earlier leader may have dropped the last ones.
+        if names.len() >= NAMES_MAX {
+            names.drain(NAMES_MAX / 2 - 1..names.len() - NAMES_MAX / 2);
+        }
+        self.look_up_forwarded(from, untracked.bundle, &names, turn)
+    }
+
+    /// Takes the bundle unless all of these requests are proposed or settled.
+    fn look_up_forwarded(
+        &mut self,
+        from: NodeId,
+        bundle: Bundle,
+        requests: &[(SessionId, Seq)],
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let proposer = self.ordering.proposer.as_ref().ok_or(Refusal::NotLeader)?;
         let client = bundle.view().client;
-        member.verifier.admit(client)?;
-        let first = bundle
-            .view()
-            .requests()
-            .next()
-            .map(|one| (one.session, one.seq));
-        let (session, seq) = first
-            .filter(|_| is_signed(&bundle, member))
-            .ok_or(Refusal::Unauthentic)?;
-        let executed = self.ordering.executed_or_progress(member);
-        if proposer
-            .proposed_in(client, [(session, seq)].into(), executed)
-            .is_some()
-        {
+        let executed = self.ordering.executed_or_progress(turn.member);
+        let proposed = proposer.proposed_in(client, requests.iter().copied().collect(), executed);
+        if proposed.is_some() {
             return Ok(());
         }
         if !self.ordering.answers_questions() {
             return self.take_forwarded(from, bundle, turn);
         }
+        let own = &mut self.forwarding;
         own.numbers += 1;
         let (number, mut names) = (Seq(own.numbers), Vec::new());
         // A request without a session is always settled, so the answer begins with this number.
         RequestNames::write(SessionId::NONE, number, &mut names);
-        RequestNames::write(session, seq, &mut names);
+        for (session, seq) in requests {
+            RequestNames::write(*session, *seq, &mut names);
+        }
         look_up(client, names, turn);
         own.asked.push_back(Forwarded {
             number,
             from,
-            at: now,
+            at: turn.now,
+            requests: requests.len(),
             bundle,
         });
         Ok(())
@@ -148,7 +208,7 @@ impl SubProtocols {
             .pop_front_if(|one| one.number <= number)
         {
             if one.number == number
-                && settled.next().is_none()
+                && settled.by_ref().count() < one.requests
                 && let Err(why) = self.take_forwarded(one.from, one.bundle, turn)
             {
                 self.refuse(Party::Node(one.from), why, turn);

@@ -412,6 +412,7 @@ impl SubProtocols {
                 self.send(send, turn);
             } else if take(&mut turn.agenda.entered) {
                 self.auth.on_regency(turn);
+                self.gate.on_regency(self.ordering.regency);
             } else if take(&mut turn.agenda.suspect) {
                 self.regency_change.suspect(&mut self.ordering, turn);
             } else if take(&mut turn.agenda.follow_votes) {
@@ -499,6 +500,12 @@ impl SubProtocols {
         let port = self.gate_port.get_mut();
         self.gate
             .on_tick(port, ordering, &mut self.regency_change, turn);
+        while let Some((relayer, bundle)) = self.gate.take_released() {
+            if let Err(why) = self.take_relayed(relayer, bundle, turn) {
+                turn.refuse(relayer, why);
+            }
+        }
+        let ordering = &mut self.ordering;
         let steps_back = turn.outbox.trouble_begins(turn.now, turn.member.interval());
         let leads = turn.member.leads(ordering.regency) && !turn.member.crash_only();
         turn.agenda.suspect |= steps_back && leads;
@@ -708,6 +715,7 @@ impl Machine for Replica {
             protocols.transfer.deadline(t0),
             protocols.reads.deadline(),
             protocols.wake_at,
+            protocols.gate.deadline(),
             protocols
                 .restart
                 .deadline()

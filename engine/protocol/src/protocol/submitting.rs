@@ -11,9 +11,6 @@ use crate::protocol::turn::Turn;
 use crate::protocol::{Replica, SubProtocols};
 use crate::types::{ClientId, Party, Regency};
 
-/// How long a client should wait after `Busy`. Milliseconds.
-const BUSY_RETRY_MS: u32 = 20;
-
 /// The leader checks at most this many bundles together. More would hardly be cheaper.
 const UNCHECKED_MAX: usize = 64;
 
@@ -92,12 +89,11 @@ impl SubProtocols {
         if !time.is_due(&view, turn.member.leads(regency), turn.now) {
             return Err(Refusal::EarlyTime);
         }
-        let passes = self.gate.passes(&bundle, turn.member)
-            || self.regency_change.takes_bundles() && self.gate.take_on_credit(&bundle);
-        if !passes {
+        if !self.gate.passes(&bundle, turn.member) {
             return Err(self.turn_away(retry.then_some(bundle), client, turn));
         }
-        if retry && self.regency_change.suspicion.is_some() {
+        let is_held = self.gate.holds(client);
+        if retry && !is_held && self.regency_change.suspicion.is_some() {
             self.auth.refuse_tags(&bundle, regency, turn)?;
             return self
                 .regency_change
@@ -119,6 +115,8 @@ impl SubProtocols {
             }
             if turn.is_in_trouble() {
                 Err(Refusal::Full)
+            } else if is_held {
+                self.gate.hold(None, bundle, turn)
             } else {
                 let taken = proposer.submit(bundle, turn.now, &turn.member.tuning);
                 let listed = || turn.member.verifier.directory().len();
@@ -136,11 +134,7 @@ impl SubProtocols {
         };
         // The answer also tells the client who leads.
         if taken.is_err() || !leading && !retry {
-            let message = Message::Busy {
-                regency,
-                retry_after_ms: BUSY_RETRY_MS,
-            };
-            turn.fx.send(To::Client(client), &message);
+            turn.send_busy(client, regency);
         }
         taken
     }
@@ -150,11 +144,7 @@ impl SubProtocols {
         if let Some(bundle) = retried.filter(|_| self.ordering.answers_questions()) {
             turn.ask(Question::Retried(bundle));
         }
-        let message = Message::Busy {
-            regency: self.ordering.regency,
-            retry_after_ms: BUSY_RETRY_MS,
-        };
-        turn.fx.send(To::Client(client), &message);
+        turn.send_busy(client, self.ordering.regency);
         Refusal::Share
     }
 

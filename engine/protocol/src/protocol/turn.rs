@@ -9,7 +9,10 @@ use crate::message::Message;
 use crate::protocol::member::Member;
 use crate::protocol::outbox::{Outbox, PendingSend};
 use crate::protocol::peers::Peers;
-use crate::types::{NodeId, NodeSet, Party, Time};
+use crate::types::{ClientId, NodeId, NodeSet, Party, Regency, Time};
+
+/// How long a client should wait after `Busy`. Milliseconds.
+const BUSY_RETRY_MS: u32 = 20;
 
 pub(crate) struct Turn<'t> {
     pub now: Time,
@@ -51,6 +54,15 @@ impl Turn<'_> {
 
     pub fn send_to(&mut self, node: NodeId, message: &Message<'_>) {
         self.send(NodeSet::one(node), message);
+    }
+
+    /// Tells a client to wait a little, and who leads.
+    pub fn send_busy(&mut self, client: ClientId, regency: Regency) {
+        let message = Message::Busy {
+            regency,
+            retry_after_ms: BUSY_RETRY_MS,
+        };
+        self.fx.send(To::Client(client), &message);
     }
 
     pub fn ask(&mut self, question: Question) {

@@ -3,13 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use twostep_protocol::__private::Usage;
+use twostep_protocol::__private::{Allowances, DECREE_COST_BYTES, Forecast, Usage, Waste};
 
 use super::Executor;
-use crate::execution::meter::Metered;
+use crate::execution::meter::{Metered, Shares};
 use crate::execution::state_machine::StateMachine;
-use crate::message::batch::Batch;
-use crate::types::Decree;
+use crate::message::batch::{Batch, Bundle, BundleView};
+use crate::types::{Decree, Timestamp};
+
+/// A bundle between its judgement and the end of its execution.
+pub(super) struct Metering {
+    shares: Shares,
+    executed_before: u64,
+}
 
 impl<S: StateMachine> Executor<S> {
     /// Keeps `shared` up to date from now on.
@@ -18,12 +24,20 @@ impl<S: StateMachine> Executor<S> {
         self.publish_readings();
     }
 
+    pub(crate) fn allowances(&self) -> Allowances {
+        self.meter.allowances
+    }
+
+    pub(crate) fn set_allowances(&mut self, allowances: Allowances) {
+        self.meter.allowances = allowances;
+    }
+
     /// Moves what clients have used since the last call to the end of `usages`.
     pub(crate) fn take_usages(&mut self, usages: &mut Vec<Usage>) {
         usages.append(&mut self.meter.usages);
     }
 
-    /// Meters a decree. Its requests must be executed, and the retention table must have seen it.
+    /// Ends a decree. Its requests must be executed, and the retention table must have seen it.
     pub(super) fn meter_decree(&mut self, decree: Decree, batch: &Batch) {
         if batch.is_empty()
             && decree.0.is_multiple_of(self.limits.checkpoint_every)
@@ -32,10 +46,82 @@ impl<S: StateMachine> Executor<S> {
             self.schedule.request(decree);
         }
         self.publish_readings();
-        // A blockchain marks requests as skipped to hide them from followers, so its notes do not
-        // show waste.
-        let note = (!self.machine.makes_blocks()).then(|| self.recent.next_note());
-        self.meter.count(decree, batch, note);
+        if batch.is_empty() && self.meter.is_on() {
+            let mut usage = Usage {
+                decree,
+                ..Usage::default()
+            };
+            usage.wasted_bytes[Waste::Replayed] = DECREE_COST_BYTES;
+            self.meter.add(usage);
+        }
+    }
+
+    /// Judges a bundle just before its execution. None unless a gate wants usages.
+    #[inline]
+    pub(super) fn begin_metering(
+        &self,
+        bundle: &BundleView<'_>,
+        decree: Decree,
+        time: Timestamp,
+    ) -> Option<Metering> {
+        self.meter.is_on().then(|| Metering {
+            shares: self.shares_of(bundle, decree, time),
+            executed_before: self.executed_weight(),
+        })
+    }
+
+    /// The bundle is executed. `bundles`: how many its decree has.
+    pub(super) fn end_metering(
+        &mut self,
+        mut metering: Metering,
+        bundle: &BundleView<'_>,
+        decree: Decree,
+        bundles: u32,
+    ) {
+        let executed = self.executed_weight() - metering.executed_before;
+        metering.shares.limit_appended(executed);
+        self.add_usage(metering.shares, bundle, decree, bundles);
+    }
+
+    /// A decree runs tentatively only if each of its requests appends.
+    pub(super) fn meter_tentative(&mut self, decree: Decree, batch: &Batch) {
+        let shares = Shares {
+            appended: 1,
+            ..Shares::default()
+        };
+        for bundle in batch.bundles() {
+            if self.meter.is_on() {
+                self.add_usage(shares, &bundle, decree, batch.len());
+            }
+        }
+    }
+
+    /// Tells the gate what a bundle would cost if it were ordered now.
+    pub(super) fn forecast_usage(&mut self, bundle: &Bundle) {
+        if !self.meter.is_on() {
+            return;
+        }
+        let view = bundle.view();
+        // A leader takes a bundle only once its least time has come.
+        let shares = self.shares_of(&view, self.executed.next(), Timestamp(u64::MAX));
+        self.meter.usages.push(Usage {
+            forecast: Some(Forecast {
+                bundle: bundle.digest(),
+                is_settled: !shares.has_new_request,
+            }),
+            ..shares.usage(self.executed, &view, 1)
+        });
+    }
+
+    fn add_usage(&mut self, shares: Shares, bundle: &BundleView<'_>, decree: Decree, bundles: u32) {
+        self.meter.add(Usage {
+            room_bytes: self.room_to_append(bundle.client),
+            ..shares.usage(decree, bundle, bundles)
+        });
+    }
+
+    fn executed_weight(&self) -> u64 {
+        self.recent.tally.bytes + self.meter.untallied
     }
 
     pub(super) fn publish_readings(&self) {

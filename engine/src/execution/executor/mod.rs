@@ -36,6 +36,7 @@
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
 mod appends;
+mod attribution;
 mod body_length;
 mod digests;
 mod external;
@@ -282,7 +283,9 @@ impl<S: StateMachine> Executor<S> {
             self.transactions.expire(time);
         }
         let mut state = None;
-        if !self.keep_tentative(batch) {
+        if self.keep_tentative(batch) {
+            self.meter_tentative(decree, batch);
+        } else {
             self.machine.begin(time);
             state = self.execute_requests(decree, time, batch);
         }
@@ -375,7 +378,10 @@ impl<S: StateMachine> Executor<S> {
             return None;
         }
         match question {
-            Question::Retried(bundle) => self.lookup(bundle).map(Input::Found),
+            Question::Retried(bundle) => {
+                self.forecast_usage(bundle);
+                self.lookup(bundle).map(Input::Found)
+            }
             Question::Settled {
                 asker,
                 client,

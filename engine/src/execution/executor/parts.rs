@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::external::{AssembledOperation, Deferred};
+use crate::execution::meter::weight;
 use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
@@ -52,6 +53,7 @@ impl<S: StateMachine> Executor<S> {
         let Some(part) = part.filter(|_| is_new) else {
             return;
         };
+        self.meter.untallied += weight(request.operation);
         let Some(operation) = self.transactions.add(context, &part) else {
             return self.answer_deferred(&own.invocations);
         };

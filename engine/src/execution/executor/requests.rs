@@ -7,6 +7,7 @@ use super::external::Deferred;
 use super::ordered_append::{Marked, OrderedAppend, marked_requests, take_members};
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
+use crate::execution::meter::weight;
 use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::retention::wire::RetentionRequest;
@@ -61,6 +62,7 @@ impl<S: StateMachine> Executor<S> {
             let may_run = bundle.may_run_at(time);
             let has_runs =
                 may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
+            let metering = self.begin_metering(&bundle, decree, time);
             let mut requests = marked_requests(&bundle);
             let mut next = requests.next();
             while let Some(Marked { request, is_first }) = next {
@@ -90,7 +92,6 @@ impl<S: StateMachine> Executor<S> {
                     self.execute_append(&context, &request, append, &mut deferred);
                     continue;
                 }
-                self.meter.has_other_requests = true;
                 match request.kind {
                     // The leader chose an old time. The request counts as lost, and its client
                     // repeats it.
@@ -117,6 +118,8 @@ impl<S: StateMachine> Executor<S> {
                         self.operations += u64::from(is_new);
                         if !is_new {
                             self.recent.skip(index);
+                        } else if request.kind == RequestKind::Operation {
+                            self.meter.untallied += weight(request.operation);
                         }
                     }
                     RequestKind::Part => {
@@ -124,6 +127,9 @@ impl<S: StateMachine> Executor<S> {
                     }
                     RequestKind::Close => self.close(bundle.client, &request, decree),
                 }
+            }
+            if let Some(metering) = metering {
+                self.end_metering(metering, &bundle, decree, batch.len());
             }
         }
         self.execute_deferred(deferred)

@@ -22,7 +22,7 @@ pub(crate) struct Weight {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     requests: usize,
-    bytes: u64,
+    pub bytes: u64,
 }
 
 impl Tally {

@@ -242,6 +242,10 @@ impl SessionTable {
         }
     }
 
+    pub(in crate::execution) fn is_open(&self, client: ClientId, id: SessionId) -> bool {
+        self.find(client, id).is_some()
+    }
+
     /// Drops all sessions of a client.
     pub fn drop_client(&mut self, client: ClientId) {
         while let Some(slot) = self.longest_idle(client) {

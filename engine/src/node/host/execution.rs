@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use twostep_net::__private::{Delegate, Owner};
 use twostep_net::{Idle, WakeUp, pin, queue};
-use twostep_protocol::__private::Usage;
+use twostep_protocol::__private::{Allowances, Usage};
 
 use super::outcome::{ExecutionOutcome, Spare};
 use super::snapshots::{Install, SnapshotWork};
@@ -63,6 +63,8 @@ pub(crate) struct Execution {
     is_reporting: bool,
     /// What the decrees of the thread have used. The gate takes these in each tick.
     usages: Vec<Usage>,
+    /// What the gate permits.
+    pub allowances: Allowances,
 }
 
 struct Shared {
@@ -103,6 +105,7 @@ impl Execution {
         // Nobody waits for a spare buffer.
         let (spares, spares_out) = queue::bounded(SENT_MAX, WakeUp::new(|| {}));
         let report = ReportPlace::new(loop_waker.clone());
+        let allowances = executor.allowances();
         let state = State::new(executor, images, digest_source, spares_out, report.clone());
         let (owner, delegate) = Owner::new(state, SENT_MAX, loop_waker, background.waker());
         let own = Arc::clone(&shared);
@@ -128,6 +131,7 @@ impl Execution {
             questions_dropped: 0,
             is_reporting: false,
             usages: Vec::new(),
+            allowances,
         })
     }
 

@@ -32,6 +32,7 @@ impl Host {
 
     /// Gives the gate what it needs for the next tick.
     pub(super) fn feed_gate(&mut self) {
+        let allowances = self.execution.allowances;
         let usages = self.execution.take_usages();
         let disk = self.outbox.order.space();
         let is_agreed = disk.metered.is_agreed.load(Relaxed);
@@ -44,7 +45,7 @@ impl Host {
             is_agreed,
             wants_snapshot: disk.metered.wants_snapshot.load(Relaxed),
             space: measured.map(|it| it.level),
-            allowance_bytes: measured.unwrap_or_default().allowance_bytes(),
+            allowances,
         };
         if is_agreed {
             // A Byzantine strategy may withhold ticks from its replica, so old usages could pile
@@ -93,10 +94,10 @@ fn log_changes(before: &GateReport, now: &GateReport) {
             "too few disks have space, and reserves are in use: this node takes only requests of admins"
         ),
     }
-    for client in &now.rationed {
-        if before.rationed.binary_search(client).is_err() {
+    for client in &now.throttled {
+        if before.throttled.binary_search(client).is_err() {
             warn!(
-                "client {client} is rationed: it has filled the order with requests that were refused, repeated, or no operations"
+                "client {client} is rationed: too many of its requests append nothing, so this leader slows those down"
             );
         }
     }

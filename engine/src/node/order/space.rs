@@ -81,7 +81,7 @@ impl KeptOrder {
             is_gate_shut: gate.space > Space::Ample,
             wasted_bytes: self.space().metered.wasted_bytes.load(Ordering::Relaxed),
             wasteful_leaders: gate.suspicions,
-            rationed: gate.rationed.iter().map(ToString::to_string).collect(),
+            rationed: gate.throttled.iter().map(ToString::to_string).collect(),
         }
     }
 }

@@ -7,9 +7,6 @@ use twostep_protocol::__private::{GateReport, Space};
 
 use crate::execution::meter::Metered;
 
-const ALLOWANCE_BYTES_MIN: u64 = 1 << 20;
-const ALLOWANCE_BYTES_MAX: u64 = 64 << 20;
-
 #[derive(Debug, Default)]
 pub(crate) struct SpaceSignals {
     pub metered: Arc<Metered>,
@@ -42,12 +39,5 @@ impl Default for MeasuredSpace {
             reserve_file_bytes: 0,
             lasts_seconds: None,
         }
-    }
-}
-
-impl MeasuredSpace {
-    /// How much a read-only client, or empty decrees, may waste.
-    pub fn allowance_bytes(&self) -> u64 {
-        (self.spare_bytes / 8).clamp(ALLOWANCE_BYTES_MIN, ALLOWANCE_BYTES_MAX)
     }
 }

@@ -4,40 +4,40 @@
 //! The host writes to the [`GatePort`] before a tick, and reads it afterwards. It also carries the
 //! notices, so the gate needs no input or message of its own.
 //!
-//! *Cost.* Two comparisons for each bundle while the gate is open, and one notice to each node per interval.
+//! *Cost.* One notice to each node per interval.
 
+mod debts;
+mod held_bundles;
 mod ledger;
 mod notice;
 #[cfg(test)]
 mod tests;
+mod throttle;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub use self::debts::Allowances;
 use self::ledger::Ledger;
-pub use self::ledger::{DECREE_COST_BYTES, Usage};
 use self::notice::{ACCUSED_MAX, Notices};
 pub use self::notice::{Notice, Space};
+pub use self::usage::{DECREE_COST_BYTES, Forecast, Usage, Waste, WastedBytes};
+use crate::machine::Refusal;
 use crate::message::batch::{Bundle, RequestKind};
-use crate::message::part::TRANSACTION_BYTES_MAX;
 use crate::protocol::member::Member;
-use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::turn::Turn;
 use crate::types::{ClientId, Decree, NodeId, Regency, Time};
 
-/// Each debt falls, and each credit rises, by this much in a second.
-const TRICKLE_BYTES: u64 = 4 << 10;
 /// The largest bundle of a client that passes while space is short.
 const SMALL_BYTES_MAX: usize = 4 << 10;
-/// One lost bundle makes gaps of all that a correct producer has in flight: 64 batches of 256 KiB.
-/// An operation in parts earns nothing before its last part. So this allowance cannot shrink with the disk.
-const WRITER_ALLOWANCE_BYTES: u64 = TRANSACTION_BYTES_MAX as u64 + (64 << 20);
-const ACCUSATION_LASTS: Duration = Duration::from_hours(24);
-/// Empty decrees at this pace cost less than the trickle.
+/// Empty decrees at this pace cost less than the rate of replays.
 const SLOW_FILL_EVERY: Duration = Duration::from_millis(80);
 const NOTICE_INTERVALS: u32 = 6;
+/// A client counts as throttled for this long after the leader has slowed it.
+const THROTTLED_INTERVALS: u32 = 20;
 /// Nodes release their reserves one interval earlier, so the snapshot finds space.
 const SNAPSHOT_INTERVALS: u32 = 2;
 const SNAPSHOT_OWED_INTERVALS: u32 = 64;
@@ -50,8 +50,7 @@ pub struct GateReadings {
     pub wants_snapshot: bool,
     /// None until the host has measured it.
     pub space: Option<Space>,
-    /// What a read-only client, or empty decrees, may waste on this disk.
-    pub allowance_bytes: u64,
+    pub allowances: Allowances,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,7 +60,8 @@ pub struct GateReport {
     /// The level that holds for the cluster.
     pub space: Space,
     pub may_use_reserve: bool,
-    pub rationed: Vec<ClientId>,
+    /// The clients that this node has lately slowed as leader, ascending.
+    pub throttled: Vec<ClientId>,
     /// How often this node has suspected a leader for wasting space.
     pub suspicions: u64,
 }
@@ -70,7 +70,7 @@ pub struct GateReport {
 #[derive(Debug, Default)]
 pub struct GatePort {
     pub readings: GateReadings,
-    /// Of the decrees that were executed since the last tick.
+    /// Of the decrees that were executed, and the bundles that were looked up, since the last tick.
     pub usages: Vec<Usage>,
     heard: BTreeMap<NodeId, Notice>,
     /// The host takes this, and sends it to all other nodes.
@@ -81,8 +81,8 @@ pub struct GatePort {
 
 impl GatePort {
     /// Returns false if the notice is too long.
-    pub fn hear(&mut self, from: NodeId, notice: Notice) -> bool {
-        let is_bounded = notice.accused.len() <= ACCUSED_MAX;
+    pub fn hear(&mut self, from: NodeId, mut notice: Notice) -> bool {
+        let is_bounded = std::mem::take(&mut notice.accused).len() <= ACCUSED_MAX;
         if is_bounded {
             self.heard.insert(from, notice);
         }
@@ -97,20 +97,14 @@ pub(crate) struct Gate {
     is_active: bool,
     space: Space,
     shut_since: Option<Time>,
-    /// When the last round forgave debts and repeated the notice.
+    /// When the last round repeated the notice.
     round_at: Option<Time>,
-    /// Counts the decrees that this node proposed.
-    own_ledger: Ledger,
     /// Counts the decrees of `regency`.
-    leader_ledger: Ledger,
-    /// Takes its place while the gate is shut.
-    shut_ledger: Ledger,
+    ledger: Ledger,
     regency: Regency,
     suspicions: u64,
-    /// With the end of each accusation.
-    accused: BTreeMap<ClientId, Time>,
-    /// The rationed clients, with their credits in bytes.
-    credits: BTreeMap<ClientId, i64>,
+    /// With the time at which each was slowed last.
+    throttled: BTreeMap<ClientId, Time>,
     /// Since when the learners wait for the next fill, and for this leader at all.
     snapshot_wanted_since: Option<Time>,
     snapshot_owed_since: Option<Time>,
@@ -121,35 +115,36 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Whether the gate takes every bundle.
-    fn is_wide_open(&self) -> bool {
-        self.space == Space::Ample && self.credits.is_empty()
-    }
-
-    /// Whether each node takes this bundle, so that proposers may judge the leader by it.
+    /// Whether the disks have space for this bundle, so that proposers may judge the leader by it.
     pub fn passes(&self, bundle: &Bundle, member: &Member) -> bool {
-        self.is_wide_open()
-            || is_administration(bundle, member)
-            || self.has_space_for(bundle) && !self.credits.contains_key(&bundle.view().client)
+        passes_at(self.space, bundle, member)
     }
 
-    /// As leader: takes a bundle of a rationed client if its credit allows that.
-    pub fn take_on_credit(&mut self, bundle: &Bundle) -> bool {
-        let has_space = self.has_space_for(bundle);
-        match self.credits.get_mut(&bundle.view().client) {
-            Some(credit) if has_space && *credit >= 0 => {
-                *credit = credit.saturating_sub_unsigned(bundle.len() as u64 + DECREE_COST_BYTES);
-                true
-            }
-            _ => false,
-        }
+    /// As leader: whether the bundles of this client need a lookup each.
+    pub fn holds(&self, client: ClientId) -> bool {
+        self.ledger.throttle.holds(client)
     }
 
-    fn has_space_for(&self, bundle: &Bundle) -> bool {
-        match self.space {
-            Space::Ample => true,
-            Space::Short => bundle.len() <= SMALL_BYTES_MAX && !has_operations(bundle),
-            Space::Exhausted => false,
+    /// Takes a verified bundle of a client that it [holds](Self::holds). `relayer` is None if the client sent it.
+    pub fn hold(
+        &mut self,
+        relayer: Option<NodeId>,
+        bundle: Bundle,
+        turn: &Turn<'_>,
+    ) -> Result<(), Refusal> {
+        self.ledger.throttle.hold(relayer, bundle, turn)
+    }
+
+    /// A relayed retry that it held until its client had headroom again.
+    pub fn take_released(&mut self) -> Option<(NodeId, Bundle)> {
+        self.ledger.throttle.released.pop()
+    }
+
+    /// Forgets the debts, which belong to one leader.
+    pub fn on_regency(&mut self, regency: Regency) {
+        if std::mem::replace(&mut self.regency, regency) != regency {
+            self.ledger.begin_regency();
+            self.snapshot_owed_since = None;
         }
     }
 
@@ -161,7 +156,7 @@ impl Gate {
         now: Time,
     ) -> Option<Decree> {
         self.is_fill_waiting = false;
-        if wanted.is_none() || self.own_ledger.debt(None) <= self.readings.allowance_bytes {
+        if wanted.is_none() || self.ledger.may_fill_freely(now) {
             return wanted;
         }
         let proposed = ordering.proposer.as_ref()?.proposed();
@@ -177,6 +172,11 @@ impl Gate {
         self.is_fill_waiting.then_some(self.slow_fill_at)
     }
 
+    /// When a lookup is due.
+    pub fn deadline(&self) -> Option<Time> {
+        self.ledger.throttle.wake_at
+    }
+
     pub fn on_tick(
         &mut self,
         port: &mut GatePort,
@@ -188,17 +188,15 @@ impl Gate {
         if !self.is_active && !port.readings.is_agreed && port.heard.is_empty() {
             return port.usages.clear();
         }
-        if std::mem::replace(&mut self.regency, ordering.regency) != ordering.regency {
-            self.leader_ledger = Ledger::default();
-            self.shut_ledger = Ledger::default();
-            self.snapshot_owed_since = None;
-        }
+        self.on_regency(ordering.regency);
         let mut has_news = std::mem::replace(&mut self.readings, port.readings) != port.readings;
-        let accused = self.accused.len();
-        for usage in port.usages.drain(..) {
-            self.on_usage(usage, ordering, change, turn);
+        self.ledger.throttle.allowances = self.readings.allowances;
+        let is_shut = self.has_stayed_shut(turn);
+        let usages = port.usages.drain(..);
+        if self.readings.is_agreed && self.ledger.on_tick(usages, is_shut, ordering, change, turn) {
+            self.suspect(turn);
         }
-        has_news |= self.accused.len() != accused;
+        has_news |= self.note_slowed(turn);
         while let Some((from, notice)) = port.heard.pop_first() {
             if notice.epoch == member.configuration.epoch().0 && member.others().contains(from) {
                 has_news |= self.notices.0.get(&from).is_none_or(|it| it.0 != notice);
@@ -220,7 +218,6 @@ impl Gate {
         if !self.is_active {
             // A liar's notices mean nothing in a cluster without an agreed retention.
             self.space = Space::Ample;
-            self.credits.clear();
             return;
         }
         if ordering.disk_history != DiskHistory::LostDisk {
@@ -237,7 +234,7 @@ impl Gate {
             // The host must not report a shortage that nobody has measured.
             space: self.readings.space.map_or(Space::Ample, |_| self.space),
             may_use_reserve: self.has_stayed_shut(turn),
-            rationed: self.credits.keys().copied().collect(),
+            throttled: self.throttled.keys().copied().collect(),
             suspicions: self.suspicions,
         });
     }
@@ -248,88 +245,30 @@ impl Gate {
             // The node may have restarted on a full disk.
             space: self.readings.space.unwrap_or(Space::Short),
             wants_snapshot: self.readings.wants_snapshot,
-            accused: self.accused.keys().map(|client| client.0).collect(),
+            accused: Vec::new(),
         }
     }
 
     fn begin_round(&mut self, member: &Member, now: Time) {
-        let passed = now.since(self.round_at.replace(now).unwrap_or(now));
-        let trickle = passed.as_millis() * u128::from(TRICKLE_BYTES) / 1000;
-        let trickle = u64::try_from(trickle).unwrap_or(u64::MAX);
-        self.own_ledger.forgive(trickle);
-        self.leader_ledger.forgive(trickle);
-        self.shut_ledger
-            .forgive(self.shut_since.map_or(u64::MAX, |_| trickle));
-        for credit in self.credits.values_mut() {
-            add_credit(credit, trickle, self.readings.allowance_bytes);
-        }
+        self.round_at = Some(now);
         let clients = member.verifier.directory();
-        self.accused
-            .retain(|client, until| now < *until && clients.get(*client).is_some());
+        let is_listed = |client| clients.get(client).is_some();
+        self.ledger.throttle.keep_clients(is_listed);
+        let lasts = member.interval() * THROTTLED_INTERVALS;
+        self.throttled
+            .retain(|client, at| now.since(*at) <= lasts && is_listed(*client));
         let lasts = member.interval() * NOTICE_INTERVALS;
         self.notices.0.retain(|_, (_, at)| now.since(*at) <= lasts);
     }
 
-    fn on_usage(
-        &mut self,
-        mut usage: Usage,
-        ordering: &Ordering,
-        change: &RegencyChange,
-        turn: &mut Turn<'_>,
-    ) {
-        let member = turn.member;
-        // A leader that executes nothing could accuse nobody, and would be replaced again and again.
-        if !member.proposers().minus(member.learners()).is_empty() {
-            return;
+    /// Tells the clients that the leader has slowed to wait. Returns whether one of them is new.
+    fn note_slowed(&mut self, turn: &mut Turn<'_>) -> bool {
+        let mut has_news = false;
+        while let Some(client) = self.ledger.throttle.slowed.pop_first() {
+            turn.send_busy(client, self.regency);
+            has_news |= self.throttled.insert(client, turn.now).is_none();
         }
-        if member.leads(ordering.regency) {
-            let began_above = ordering.proposer.as_ref().map(Proposer::began_above);
-            if change.is_leading() && began_above.is_some_and(|top| top < usage.decree) {
-                self.on_own_usage(usage, turn);
-            }
-            return;
-        }
-        let is_shut = self.has_stayed_shut(turn);
-        if is_shut {
-            usage.earned_bytes = 0;
-        }
-        let is_old = || usage.decree.plus(member.window()) < ordering.progress(member);
-        if usage.earned_bytes < usage.cost_bytes && is_old() {
-            return;
-        }
-        let is_excessive = if is_shut {
-            self.shut_ledger.charge(usage) > 2 * self.readings.allowance_bytes
-        } else {
-            let debt = self.leader_ledger.charge(usage);
-            self.exceeds_allowance(debt / 2, usage.client, member)
-        };
-        if is_excessive {
-            self.leader_ledger = Ledger::default();
-            self.shut_ledger = Ledger::default();
-            self.suspect(turn);
-        }
-    }
-
-    fn exceeds_allowance(&self, debt: u64, client: Option<ClientId>, member: &Member) -> bool {
-        let is_read_only = |client| member.verifier.directory().is_read_only(client);
-        debt > WRITER_ALLOWANCE_BYTES
-            || debt > self.readings.allowance_bytes && client.is_none_or(is_read_only)
-    }
-
-    fn on_own_usage(&mut self, usage: Usage, turn: &Turn<'_>) {
-        let (debt, allowance) = (self.own_ledger.charge(usage), self.readings.allowance_bytes);
-        let Some(client) = usage.client else {
-            return;
-        };
-        if let Some(credit) = self.credits.get_mut(&client) {
-            add_credit(credit, usage.earned_bytes, allowance);
-        }
-        if self.exceeds_allowance(debt, usage.client, turn.member)
-            && usage.earned_bytes < usage.cost_bytes
-            && self.accused.len() < ACCUSED_MAX
-        {
-            self.accused.insert(client, turn.now + ACCUSATION_LASTS);
-        }
+        has_news
     }
 
     /// Shuts or opens the gate, and drops what it takes no longer.
@@ -343,23 +282,19 @@ impl Gate {
         let space = self.notices.space(&member.configuration);
         let is_tighter = space > std::mem::replace(&mut self.space, space);
         self.shut_since = (space > Space::Ample).then(|| self.shut_since.unwrap_or(turn.now));
-        let mut convicted = self
-            .notices
-            .convicted(member.proposers(), convincing(member));
-        self.credits.retain(|client, _| convicted.remove(client));
-        self.credits
-            .extend(convicted.iter().map(|client| (*client, 0)));
-        if !is_tighter && convicted.is_empty() {
+        if !is_tighter {
             return;
         }
+        let passes = |bundle: &Bundle| passes_at(space, bundle, member);
+        self.ledger.throttle.drop_held(|bundle| !passes(bundle));
         if let Some(proposer) = &mut ordering.proposer {
             for (client, _) in member.verifier.directory().iter() {
-                proposer.drop_waiting(client, |bundle| !self.passes(bundle, member));
+                proposer.drop_waiting(client, |bundle| !passes(bundle));
             }
         }
         if let Some(suspicion) = &mut change.suspicion {
             let bundles = suspicion.waiting.bundles();
-            let refused = bundles.filter(|bundle| !self.passes(bundle, member));
+            let refused = bundles.filter(|bundle| !passes(bundle));
             let clients = BTreeSet::from_iter(refused.map(|bundle| bundle.view().client));
             suspicion
                 .waiting
@@ -426,10 +361,13 @@ fn is_due(since: &mut Option<Time>, period: Duration, now: Time) -> bool {
     has_run
 }
 
-fn add_credit(credit: &mut i64, bytes: u64, allowance_bytes: u64) {
-    *credit = credit
-        .saturating_add_unsigned(bytes)
-        .min(allowance_bytes.cast_signed());
+fn passes_at(space: Space, bundle: &Bundle, member: &Member) -> bool {
+    let has_space = match space {
+        Space::Ample => true,
+        Space::Short => bundle.len() <= SMALL_BYTES_MAX && !has_operations(bundle),
+        Space::Exhausted => false,
+    };
+    has_space || is_administration(bundle, member)
 }
 
 fn has_operations(bundle: &Bundle) -> bool {

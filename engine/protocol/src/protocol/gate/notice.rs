@@ -1,13 +1,13 @@
 //! What nodes tell each other about their space, and what follows from all of it together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;
-use crate::types::{ClientId, NodeId, NodeSet, Time};
+use crate::types::{NodeId, NodeSet, Time};
 
-/// The most clients that one node accuses.
+/// The most clients that a node of release 0.4.0 accuses.
 pub const ACCUSED_MAX: usize = 1024;
 
 /// The position of a variant is its number on the wire.
@@ -27,7 +27,7 @@ pub struct Notice {
     pub space: Space,
     /// Whether a snapshot would let this learner remove expired decrees.
     pub wants_snapshot: bool,
-    /// The clients that wasted space while this node led.
+    /// Only nodes of release 0.4.0 fill this, and read it.
     pub accused: Vec<[u8; 16]>,
 }
 
@@ -62,21 +62,5 @@ impl Notices {
     pub fn worst_space(&self) -> Space {
         let levels = self.0.values().map(|(notice, _)| notice.space);
         levels.max().unwrap_or_default()
-    }
-
-    /// The clients that at least `quorum` of the `proposers` accuse.
-    pub fn convicted(&self, proposers: NodeSet, quorum: usize) -> BTreeSet<ClientId> {
-        let senders = self.senders(proposers, |notice| !notice.accused.is_empty());
-        if senders.len() < quorum {
-            return BTreeSet::new();
-        }
-        let mut accusers = BTreeMap::<ClientId, NodeSet>::new();
-        for node in senders.iter() {
-            for client in &self.0[&node].0.accused {
-                accusers.entry(ClientId(*client)).or_default().insert(node);
-            }
-        }
-        accusers.retain(|_, nodes| nodes.len() >= quorum);
-        accusers.into_keys().collect()
     }
 }

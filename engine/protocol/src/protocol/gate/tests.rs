@@ -1,20 +1,27 @@
 use super::*;
 use crate::configuration::Admission;
-use crate::machine::{Input, Record};
+use crate::machine::{Input, Question, Record};
 use crate::message::Message;
 use crate::message::batch::Request;
 use crate::protocol::submitting::gate_port;
 use crate::protocol::testing::{Effect, TestNode, bundle, client, six};
-use crate::types::{Party, Seq, SessionId};
+use crate::types::{Digest, Party, Seq, SessionId};
 
-const ALLOWANCE: u64 = 192 << 20;
+const MIB: u64 = 1 << 20;
 const LEADER: u8 = 0;
 /// Only the first four nodes are proposers.
 const FOLLOWER: u8 = 3;
 
-/// One of six nodes, with f = 1. It counts its `Busy` messages.
+#[derive(Default)]
+struct Notes {
+    busy: u32,
+    proposals: u32,
+    lookups: Vec<Digest>,
+}
+
+/// One of six nodes, with f = 1.
 struct Node {
-    node: TestNode<u32>,
+    node: TestNode<Notes>,
     /// What the other nodes say in each tick.
     others: BTreeMap<u16, Notice>,
     seq: u64,
@@ -22,14 +29,20 @@ struct Node {
 
 impl Node {
     fn new(me: u8) -> Node {
-        let node = TestNode::one_of_six(me, Admission::Mac, |busy: &mut u32, effect| {
-            *busy += u32::from(matches!(effect, Effect::Send(_, Message::Busy { .. })));
-        });
+        let node = TestNode::one_of_six(
+            me,
+            Admission::Mac,
+            |notes: &mut Notes, effect| match effect {
+                Effect::Send(_, Message::Busy { .. }) => notes.busy += 1,
+                Effect::Send(_, Message::Propose { .. }) => notes.proposals += 1,
+                _ => {}
+            },
+        );
         gate_port(&node.replica).readings = GateReadings {
             is_agreed: true,
             wants_snapshot: false,
             space: Some(Space::Ample),
-            allowance_bytes: ALLOWANCE,
+            allowances: Allowances::default(),
         };
         let others = (0..6).filter(|other| *other != u16::from(me));
         let others = others.map(|other| (other, Notice::default())).collect();
@@ -61,8 +74,7 @@ impl Node {
         self.tick();
     }
 
-    /// Whether the node takes the retry of a new request.
-    fn takes(&mut self, kind: RequestKind) -> bool {
+    fn next_bundle(&mut self, kind: RequestKind) -> Bundle {
         self.seq += 1;
         let request = Request {
             kind,
@@ -75,42 +87,76 @@ impl Node {
             },
         };
         let scope = six(Admission::Mac).scope();
-        let bundle = bundle(&scope, id(), [request], |writer| {
+        bundle(&scope, id(), [request], |writer| {
             writer.finish_signed(&scope, client().signing());
-        });
+        })
+    }
+
+    /// The client sends a new request.
+    fn submits(&mut self, kind: RequestKind, retry: bool) -> Bundle {
+        let bundle = self.next_bundle(kind);
         let message = Message::Submit {
-            retry: true,
+            retry,
             bundle: bundle.bytes(),
         };
         self.node.step(Input::Message {
             from: Party::Client(id()),
             message,
         });
-        self.node.take_notes().0 == 0
+        bundle
     }
 
-    fn executes(&mut self, client: Option<ClientId>, cost_bytes: u64, earned_bytes: u64) {
-        let usage = Usage {
-            decree: Decree(1),
-            client,
-            cost_bytes,
-            earned_bytes,
-        };
+    /// Whether the node takes the retry of a new request.
+    fn takes(&mut self, kind: RequestKind) -> bool {
+        self.submits(kind, true);
+        self.notes().busy == 0
+    }
+
+    fn notes(&mut self) -> Notes {
+        let mut notes = self.node.take_notes().0;
+        for question in self.node.recorder.asked.drain(..) {
+            if let Question::Retried(bundle) = question {
+                notes.lookups.push(bundle.digest());
+            }
+        }
+        notes
+    }
+
+    fn executes(&mut self, client: Option<ClientId>, usage: Usage) {
+        let usage = Usage { client, ..usage };
         gate_port(&self.node.replica).usages.push(usage);
         self.tick();
+    }
+
+    fn looks_up(&mut self, bundle: &Bundle, usage: Usage) {
+        let forecast = Some(Forecast {
+            bundle: bundle.digest(),
+            is_settled: false,
+        });
+        self.executes(Some(id()), Usage { forecast, ..usage });
+    }
+
+    fn throttled(&self) -> Vec<ClientId> {
+        let port = gate_port(&self.node.replica);
+        port.report.as_ref().unwrap().throttled.clone()
     }
 
     fn has_suspected(&self) -> bool {
         let mut records = self.node.recorder.journal.iter();
         records.any(|record| matches!(record, Record::RegencyVote(_)))
     }
+}
 
-    fn accused(&self) -> Vec<[u8; 16]> {
-        gate_port(&self.node.replica)
-            .notice
-            .clone()
-            .unwrap()
-            .accused
+fn wasting(waste: Waste, bytes: u64) -> Usage {
+    let mut usage = Usage::default();
+    usage.wasted_bytes[waste] = bytes;
+    usage
+}
+
+fn appending(appended_bytes: u64) -> Usage {
+    Usage {
+        appended_bytes,
+        ..Usage::default()
     }
 }
 
@@ -159,17 +205,16 @@ fn nobody_suspects_a_leader_for_what_the_gate_refuses() {
 }
 
 #[test]
-fn a_leader_that_orders_empty_decrees_or_replays_is_suspected_and_no_client_is_accused() {
-    for account in [None, Some(id())] {
+fn a_leader_that_orders_empty_decrees_or_waste_beyond_its_allowance_is_suspected() {
+    let accounts = Waste::ALL.map(|waste| (Some(id()), waste));
+    for (account, waste) in accounts.into_iter().chain([(None, Waste::Replayed)]) {
         let mut follower = Node::new(FOLLOWER);
-        follower.executes(account, 2 * ALLOWANCE, 0);
-        follower.executes(Some(id()), ALLOWANCE, 2 * ALLOWANCE);
-        follower.executes(account, ALLOWANCE, 0);
+        follower.executes(account, wasting(waste, 133 * MIB));
+        follower.executes(Some(id()), appending(10 * MIB));
+        follower.executes(account, wasting(waste, 10 * MIB));
         assert!(!follower.has_suspected(), "operations pay for some waste");
-        follower.executes(account, 1000, 0);
-        assert!(follower.has_suspected());
-        follower.hear(&[0], |it| it.accused = vec![id().0; 2]);
-        assert!(follower.accused().is_empty() && follower.takes(RequestKind::Operation));
+        follower.executes(account, wasting(waste, 2000));
+        assert!(follower.has_suspected(), "{waste:?}");
     }
 }
 
@@ -180,38 +225,18 @@ fn a_leader_that_ignores_the_shut_gate_or_withholds_snapshots_is_suspected() {
         follower.hear(&[1, 2], |it| it.space = Space::Short);
         follower.hear(&[1, 2], |it| it.wants_snapshot = wants_snapshot);
         follower.wait(40);
-        assert_eq!(follower.has_suspected(), wants_snapshot);
-        follower.executes(Some(id()), 3 * ALLOWANCE, 6 * ALLOWANCE);
+        follower.executes(Some(id()), wasting(Waste::Control, 3 * MIB));
+        assert_eq!(follower.has_suspected(), wants_snapshot, "commits may pass");
+        follower.executes(Some(id()), appending(3 * MIB));
         assert!(follower.has_suspected());
     }
 }
 
 #[test]
-fn a_client_that_two_leaders_accuse_gets_a_trickle_until_it_is_useful() {
-    let mut leader = Node::new(LEADER);
-    leader.executes(Some(id()), ALLOWANCE + 1, 0);
-    assert_eq!(leader.accused(), [id().0]);
-    let taken = |leader: &mut Node| {
-        (0..20)
-            .filter(|_| leader.takes(RequestKind::Operation))
-            .count()
-    };
-    assert_eq!(taken(&mut leader), 20);
-    leader.hear(&[3], |it| it.accused = vec![id().0]);
-    assert_eq!(taken(&mut leader), 1);
-    leader.wait(4);
-    assert_eq!(taken(&mut leader), 0);
-    leader.wait(2);
-    assert_eq!(taken(&mut leader), 1);
-    leader.executes(Some(id()), 20_400, 41_000);
-    assert_eq!(taken(&mut leader), 2);
-}
-
-#[test]
 fn a_liar_that_keeps_asking_for_empty_decrees_gets_a_trickle() {
-    for debt in [0, 2 * ALLOWANCE] {
+    for debt in [0, 4 * MIB] {
         let mut leader = Node::new(LEADER);
-        leader.executes(None, debt, 0);
+        leader.executes(None, wasting(Waste::Replayed, debt));
         crate::protocol::restart::rejoin::fill_window(&leader.node.replica);
         leader.wait(1);
         let proposed = leader.node.replica.report().proposed.0;
@@ -224,11 +249,120 @@ fn a_liar_that_keeps_asking_for_empty_decrees_gets_a_trickle() {
 }
 
 #[test]
-fn gaps_and_open_parts_cost_a_writer_and_its_leader_nothing_on_a_small_disk() {
+fn the_stated_limit_of_commits_is_never_slowed_or_held_against_a_leader() {
     for me in [LEADER, FOLLOWER] {
         let mut node = Node::new(me);
-        gate_port(&node.node.replica).readings.allowance_bytes = 1 << 20;
-        node.executes(Some(id()), 160 << 20, 0);
-        assert!(node.accused().is_empty() && !node.has_suspected());
+        for _ in 0..3000 {
+            node.node.now = node.node.now + Duration::from_millis(100);
+            node.executes(Some(id()), wasting(Waste::Control, 100 * 740));
+            assert!(!node.node.replica.protocols.gate.holds(id()));
+        }
+        assert!(!node.has_suspected());
     }
+}
+
+#[test]
+fn accusations_of_the_last_release_ration_nobody() {
+    let mut leader = Node::new(LEADER);
+    leader.hear(&[1, 2, 3], |it| it.accused = vec![id().0]);
+    assert!((0..20).all(|_| leader.takes(RequestKind::Operation)));
+}
+
+#[test]
+fn without_headroom_only_what_fits_is_ordered_and_one_bundle_at_a_time() {
+    for waste in [Waste::Refused, Waste::Replayed] {
+        let mut leader = Node::new(LEADER);
+        leader.executes(Some(id()), wasting(waste, 2 * MIB));
+        let [repeat, new, next] = [(); 3].map(|()| leader.submits(RequestKind::Operation, false));
+        leader.tick();
+        assert_eq!(leader.notes().lookups, [repeat.digest()]);
+        leader.looks_up(&repeat, wasting(waste, 20_000));
+        let notes = leader.notes();
+        assert_eq!((notes.busy, notes.proposals), (1, 0));
+        assert_eq!(notes.lookups, [new.digest()]);
+        assert_eq!(leader.throttled(), [id()]);
+        leader.looks_up(&new, appending(20_000));
+        leader.looks_up(&next, appending(20_000));
+        let notes = leader.notes();
+        assert_eq!((notes.proposals, notes.lookups), (1, vec![]));
+    }
+}
+
+#[test]
+fn control_requests_above_their_rate_wait_and_then_go_on() {
+    let mut leader = Node::new(LEADER);
+    leader.executes(Some(id()), wasting(Waste::Control, 2 * MIB));
+    let open = leader.submits(RequestKind::Open, false);
+    leader.tick();
+    leader.looks_up(&open, wasting(Waste::Control, 400));
+    assert_eq!(leader.notes().proposals, 0);
+    leader.wait(1);
+    assert!(leader.notes().proposals > 0);
+    assert!(!leader.node.replica.protocols.gate.holds(id()));
+    leader.wait(11);
+    assert_eq!(leader.throttled(), []);
+}
+
+#[test]
+fn a_leader_proposes_no_more_than_the_headroom_before_it_knows_the_outcome() {
+    let mut leader = Node::new(LEADER);
+    leader.executes(Some(id()), wasting(Waste::Refused, 2 * MIB - 600_000));
+    for _ in 0..60 {
+        leader.submits(RequestKind::Operation, false);
+    }
+    leader.wait(1);
+    let proposer = leader.node.replica.protocols.ordering.proposer.as_ref();
+    let proposed = proposer.unwrap().unmetered_bytes(id());
+    assert!((1..=600_000).contains(&proposed), "{proposed}");
+}
+
+#[test]
+fn a_proposer_times_the_new_append_of_a_throttled_client_but_not_its_repeat() {
+    for (usage, is_timed) in [
+        (appending(20_000), true),
+        (wasting(Waste::Control, 400), true),
+        (wasting(Waste::Refused, 20_000), false),
+    ] {
+        let mut follower = Node::new(FOLLOWER);
+        follower.executes(Some(id()), wasting(Waste::Refused, 2 * MIB));
+        let retry = follower.submits(RequestKind::Operation, true);
+        follower.looks_up(&retry, usage);
+        follower.wait(1);
+        assert!(!follower.has_suspected(), "the leader gets more time");
+        follower.wait(9);
+        assert_eq!(follower.has_suspected(), is_timed);
+    }
+}
+
+#[test]
+fn a_relayed_retry_takes_its_turn_before_the_clients_own_flood() {
+    let mut leader = Node::new(LEADER);
+    leader.executes(Some(id()), wasting(Waste::Refused, 2 * MIB));
+    let own = [(); 3].map(|()| leader.submits(RequestKind::Operation, false));
+    leader.tick();
+    let relayed = leader.next_bundle(RequestKind::Operation);
+    let message = Message::Submit {
+        retry: true,
+        bundle: relayed.bytes(),
+    };
+    leader.node.receive(2, message);
+    leader.looks_up(&own[0], wasting(Waste::Refused, 20_000));
+    assert_eq!(leader.notes().lookups, [own[0].digest(), relayed.digest()]);
+}
+
+#[test]
+fn a_lower_quota_leaves_no_debt_that_was_permitted_before() {
+    let mut leader = Node::new(LEADER);
+    let with_room = |room_bytes, usage| Usage {
+        room_bytes,
+        ..usage
+    };
+    leader.executes(
+        Some(id()),
+        with_room(u64::MAX, wasting(Waste::Refused, 60 * MIB)),
+    );
+    assert!(!leader.node.replica.protocols.gate.holds(id()));
+    leader.executes(Some(id()), with_room(0, wasting(Waste::Control, 400)));
+    leader.wait(9);
+    assert!(!leader.node.replica.protocols.gate.holds(id()));
 }

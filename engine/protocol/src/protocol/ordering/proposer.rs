@@ -200,26 +200,22 @@ impl Proposer {
 
     /// A client gets no turn while its next bundle would bring its unmetered bytes above `bytes`. One
     /// bundle may always go alone. This holds only while there is a default credit.
-    #[allow(dead_code)]
     pub(crate) fn set_credit(&mut self, client: ClientId, bytes: u64, now: Time) {
         self.waiting.set_credit(client, bytes, now);
     }
 
     /// The credit of the clients that have none of their own. It outlasts a regency. None ends the
     /// metering, and forgets all credits and counts.
-    #[allow(dead_code)]
     pub(crate) fn set_default_credit(&mut self, bytes: Option<u64>) {
         self.waiting.set_default_credit(bytes);
     }
 
     /// The gate has seen what became of so many bytes of a client's bundles.
-    #[allow(dead_code)]
     pub(crate) fn on_metered(&mut self, client: ClientId, bytes: u64, now: Time) {
         self.waiting.on_metered(client, bytes, now);
     }
 
     /// The bytes of a client's bundles that it has proposed in this regency, and that are not metered.
-    #[allow(dead_code)]
     pub(crate) fn unmetered_bytes(&self, client: ClientId) -> u64 {
         self.waiting.unmetered_bytes(client)
     }
@@ -535,7 +531,11 @@ impl Proposer {
     }
 
     /// Drops the waiting bundles of a client for which `is_unwanted` holds.
-    pub(crate) fn drop_waiting(&mut self, client: ClientId, is_unwanted: impl Fn(&Bundle) -> bool) {
+    pub(crate) fn drop_waiting(
+        &mut self,
+        client: ClientId,
+        mut is_unwanted: impl FnMut(&Bundle) -> bool,
+    ) {
         self.waiting.drop_of(client, |bundle| {
             let drops = is_unwanted(bundle);
             if drops {

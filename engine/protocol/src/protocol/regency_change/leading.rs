@@ -12,6 +12,7 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::new_leader::{Gathering, Stage};
+use crate::protocol::regency_change::unordered_retries::Lookup;
 use crate::protocol::regency_change::voucher::{CheckedReport, Plan};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Party, Regency, Value};
@@ -202,8 +203,9 @@ impl RegencyChange {
         }
         self.hand_overs.on_lead(plan.top.max(low));
         if let Some(suspicion) = &mut self.suspicion {
+            // It looked these up when they came.
             for bundle in suspicion.waiting.bundles() {
-                suspicion.unordered.add(bundle.clone(), 0, true);
+                suspicion.unordered.add(bundle.clone(), 0, Lookup::Done);
             }
         }
         turn.agenda.propose = true;

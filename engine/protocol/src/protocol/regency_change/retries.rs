@@ -23,6 +23,7 @@ use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
+use crate::protocol::regency_change::unordered_retries::Lookup;
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
 use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency};
@@ -31,6 +32,13 @@ use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency};
 const PATIENCE: u32 = 16;
 /// A proposer reminds the leader of this many bundles each T0/4.
 const REMINDERS_MAX: usize = 16;
+
+/// A retry with requests that the leader does not track, so nothing else would order them.
+pub(crate) struct Untracked {
+    pub bundle: Bundle,
+    /// Whether it has tracked requests, too.
+    is_urgent: bool,
+}
 
 impl RegencyChange {
     /// A client retries a bundle. All proposers get it, so that no leader can censor it.
@@ -51,7 +59,17 @@ impl RegencyChange {
         if added.relayer {
             self.relay_new(&bundle, turn.member.proposers(), ordering.regency, turn);
         }
-        self.order(bundle, turn.member.me, added, ordering, turn)
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.unordered.on_own_copy(&bundle.digest());
+        }
+        let untracked = self.order(bundle, turn.member.me, added, ordering, turn);
+        match untracked.zip(ordering.proposer.as_mut()) {
+            Some((Untracked { bundle, is_urgent }, proposer)) => {
+                let taken = proposer.submit_once(bundle, is_urgent, turn.now, &turn.member.tuning);
+                if is_urgent { Ok(()) } else { taken }
+            }
+            None => Ok(()),
+        }
     }
 
     /// Another proposer holds a retry. If this one lacks it, it asks for it a little later.
@@ -116,16 +134,15 @@ impl RegencyChange {
     }
 
     /// Another proposer sends a retry that this one lacked. It must be signed, so that every node can
-    /// verify it. A new one is relayed to the leader, because the other proposer may have left the
-    /// leader out.
-    pub fn on_relayed_retry(
-        &mut self,
+    /// verify it. Returns None if the gate does not take it.
+    pub fn verify_relayed(
+        &self,
         from: NodeId,
         bytes: &[u8],
         passes_gate: impl Fn(&Bundle) -> bool,
         ordering: &mut Ordering,
         turn: &mut Turn<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Bundle>, Refusal> {
         let (member, now) = (turn.member, turn.now);
         if self.suspicion.is_none() || !member.proposers().contains(from) {
             return Err(Refusal::Role);
@@ -139,7 +156,7 @@ impl RegencyChange {
             return Err(Refusal::Unauthentic);
         }
         if !passes_gate(&bundle) {
-            return Ok(());
+            return Ok(None);
         }
         let leads = member.leads(ordering.regency);
         if !ordering.agreed_time.is_due(&bundle.view(), leads, now) {
@@ -154,6 +171,19 @@ impl RegencyChange {
                 }
             })?,
         };
+        Ok(Some(bundle))
+    }
+
+    /// Tracks a verified retry that another proposer has sent. A new one is relayed to the leader,
+    /// because that proposer may have left the leader out.
+    pub(crate) fn on_relayed_retry(
+        &mut self,
+        from: NodeId,
+        bundle: Bundle,
+        ordering: &mut Ordering,
+        turn: &mut Turn<'_>,
+    ) -> Option<Untracked> {
+        let member = turn.member;
         let added = self.add(&bundle, from, ordering, turn);
         if added.requests {
             let regency = ordering.regency;
@@ -218,7 +248,7 @@ impl RegencyChange {
         added
     }
 
-    /// As leader: orders a retry, or keeps it until its client's other bundles are done.
+    /// As leader: keeps a tracked retry until its client's other bundles are done.
     fn order(
         &mut self,
         bundle: Bundle,
@@ -226,12 +256,16 @@ impl RegencyChange {
         added: Added,
         ordering: &mut Ordering,
         turn: &Turn<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Option<Untracked> {
         let (leads, takes_bundles) = (self.is_leading(), self.takes_bundles());
-        let looked_up = !ordering.answers_questions();
+        let lookup = match relayer == turn.member.me {
+            _ if !ordering.answers_questions() => Lookup::Done,
+            true => Lookup::Wanted,
+            false => Lookup::Required,
+        };
         let proposer = ordering.proposer.as_mut().filter(|_| takes_bundles);
         let (Some(suspicion), Some(proposer)) = (&mut self.suspicion, proposer) else {
-            return Ok(());
+            return None;
         };
         let waiting = &suspicion.waiting;
         let is_queued = |proposer: &Proposer| {
@@ -241,24 +275,26 @@ impl RegencyChange {
             // If it was ordered before in this regency, it is ordered again.
             proposer.forget(&bundle.digest());
             let (taken, done) = proposer.progress_of(bundle.view().client);
-            if !added.tracked && done == 0 && ordering.regency > Regency(0) && !is_queued(proposer)
-            {
-                // The old leader may have ordered the tracked requests and dropped the others. The bundle
-                // would then count as settled, and its client would wait for a time-out.
-                let _: Result<_, _> =
-                    proposer.submit_once(bundle.clone(), true, turn.now, &turn.member.tuning);
-            }
+            // The old leader may have ordered the tracked requests and dropped the others. The bundle
+            // would then count as settled, and its client would wait for a time-out.
+            let is_urgent = !added.tracked
+                && done == 0
+                && ordering.regency > Regency(0)
+                && !is_queued(proposer);
             if leads {
-                suspicion.unordered.add(bundle, taken, looked_up);
+                suspicion.unordered.add(bundle.clone(), taken, lookup);
             }
-            Ok(())
+            is_urgent.then_some(Untracked { bundle, is_urgent })
         } else if added.tracked || turn.is_in_trouble() || is_queued(proposer) {
-            Ok(())
+            None
         } else if relayer == turn.member.me && waiting.covers(&bundle, |_| true) {
             // A kept bundle may never be ordered, so this holds only for the client's own copy.
-            Ok(())
+            None
         } else {
-            proposer.submit_once(bundle, false, turn.now, &turn.member.tuning)
+            Some(Untracked {
+                bundle,
+                is_urgent: false,
+            })
         }
     }
 
@@ -312,7 +348,10 @@ impl RegencyChange {
             return;
         }
         suspicion.review_at = Some((next, executed));
-        if executed == reviewed && ordering.answers_questions() {
+        if executed == reviewed
+            && ordering.answers_questions()
+            && !suspicion.unordered.awaits_lookup()
+        {
             return;
         }
         if ordering.answers_questions() {

@@ -269,7 +269,9 @@ impl RegencyChange {
         let wakes = ordering.agreed_time.keeps_waiting(now, member);
         let open = suspicion.open_votes.keep_waiting(common);
         let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes || open;
-        let waits = !suspicion.waiting.is_empty() || lacks || owed;
+        // The gate may have granted the leader time for a request.
+        let is_due = suspicion.waiting.since().is_some_and(|since| since <= now);
+        let waits = is_due || lacks || owed;
         // The leader waits for its own execution, which is about as slow.
         let executes = ordering.execution.pace.is_busy(member.t0(), now);
         if let Some(at) = std::mem::replace(&mut suspicion.executed_at, executes.then_some(now)) {

@@ -10,9 +10,12 @@
 //! it, a client may always have more bundles waiting, and a busy session table may not answer.
 //! Once a request has waited for T0/4, all retries are urgent, because the others give the leader little time
 //! ([`super::turn_around`]).
+//!
+//! A retry that only another proposer has sent always waits for the session table. That proposer may
+//! replay old bundles, and they would count against this leader's allowance.
 
 use crate::message::batch::Bundle;
-use crate::types::{ClientId, Decree};
+use crate::types::{ClientId, Decree, Digest};
 
 /// A quarter of the usual window. After a whole one, the others suspect the leader.
 const DECREES_MAX: u64 = 64;
@@ -32,21 +35,29 @@ struct UnorderedRetry {
     after: u64,
     /// What f+1 learners had acknowledged at its first try.
     since: Option<Decree>,
-    looked_up: bool,
+    lookup: Lookup,
     /// A decree that may settle it.
     awaited: Decree,
 }
 
+/// Whether a retry waits for the session table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    Done,
+    /// Unless that takes too long.
+    Wanted,
+    Required,
+}
+
 impl UnorderedRetries {
-    /// `after`: how many bundles of its client have to be done. `looked_up`: whether the session
-    /// table need not say anything.
-    pub fn add(&mut self, bundle: Bundle, after: u64, looked_up: bool) {
+    /// `after`: how many bundles of its client have to be done.
+    pub fn add(&mut self, bundle: Bundle, after: u64, lookup: Lookup) {
         self.tried_at = None;
         self.retries.push(UnorderedRetry {
             bundle,
             after,
             since: None,
-            looked_up,
+            lookup,
             awaited: Decree::NONE,
         });
     }
@@ -55,9 +66,23 @@ impl UnorderedRetries {
     pub fn on_looked_up(&mut self, client: ClientId) {
         let retries = self.retries.iter_mut();
         for retry in retries.filter(|retry| retry.bundle.view().client == client) {
-            retry.looked_up = true;
+            retry.lookup = Lookup::Done;
             self.tried_at = None;
         }
+    }
+
+    /// The client itself has sent this retry.
+    pub(super) fn on_own_copy(&mut self, digest: &Digest) {
+        for retry in &mut self.retries {
+            if retry.lookup == Lookup::Required && retry.bundle.digest() == *digest {
+                retry.lookup = Lookup::Wanted;
+            }
+        }
+    }
+
+    pub(super) fn awaits_lookup(&self) -> bool {
+        let mut retries = self.retries.iter();
+        retries.any(|retry| retry.lookup == Lookup::Required)
     }
 
     pub(super) fn is_urgent(&self) -> bool {
@@ -68,8 +93,12 @@ impl UnorderedRetries {
     pub(super) fn set_urgent(&mut self, is_urgent: bool) {
         self.is_urgent = is_urgent;
         let retries = self.retries.iter_mut();
-        for retry in retries.filter(|retry| is_urgent && (retry.after > 0 || !retry.looked_up)) {
-            (retry.after, retry.looked_up) = (0, true);
+        let waits = |retry: &&mut UnorderedRetry| retry.after > 0 || retry.lookup == Lookup::Wanted;
+        for retry in retries.filter(|retry| is_urgent && waits(retry)) {
+            retry.after = 0;
+            if retry.lookup == Lookup::Wanted {
+                retry.lookup = Lookup::Done;
+            }
             self.tried_at = None;
         }
     }
@@ -88,7 +117,8 @@ impl UnorderedRetries {
         let ready = self.retries.extract_if(.., |retry| {
             let since = *retry.since.get_or_insert(progress);
             let done = done(retry.bundle.view().client) >= retry.after && progress >= retry.awaited;
-            retry.looked_up && done || progress.since(since) >= DECREES_MAX
+            let is_overdue = progress.since(since) >= DECREES_MAX;
+            retry.lookup == Lookup::Done && done || retry.lookup != Lookup::Required && is_overdue
         });
         ready.map(|retry| retry.bundle).collect()
     }
@@ -99,7 +129,7 @@ impl UnorderedRetries {
             bundle,
             after: 0,
             since: None,
-            looked_up: true,
+            lookup: Lookup::Done,
             awaited,
         });
     }
@@ -115,8 +145,8 @@ mod tests {
         let (alice, bob) = (ClientId([1; 16]), ClientId([2; 16]));
         let retry = |client| bare_bundle(client, [request(1)]);
         let mut retries = UnorderedRetries::default();
-        retries.add(retry(alice), 3, false);
-        retries.add(retry(bob), 0, true);
+        retries.add(retry(alice), 3, Lookup::Wanted);
+        retries.add(retry(bob), 0, Lookup::Done);
         let ready = |retries: &mut UnorderedRetries, progress, done| {
             let ready = retries.take_ready(Decree(progress), |_| done);
             ready
@@ -132,9 +162,15 @@ mod tests {
         retries.put_back(retry(alice), Decree::NONE);
         assert_eq!(ready(&mut retries, 2, 0), []);
         assert_eq!(ready(&mut retries, 3, 0), [alice]);
-        retries.add(retry(alice), 1, true);
+        retries.add(retry(alice), 1, Lookup::Done);
         assert_eq!(ready(&mut retries, 4, 0), []);
         assert_eq!(ready(&mut retries, 3 + DECREES_MAX, 0), []);
         assert_eq!(ready(&mut retries, 4 + DECREES_MAX, 0), [alice]);
+        retries.add(retry(bob), 0, Lookup::Required);
+        retries.set_urgent(true);
+        assert_eq!(ready(&mut retries, 100, 0), []);
+        assert_eq!(ready(&mut retries, 1000, 0), [], "a liar may replay it");
+        retries.on_looked_up(bob);
+        assert_eq!(ready(&mut retries, 1000, 0), [bob]);
     }
 }

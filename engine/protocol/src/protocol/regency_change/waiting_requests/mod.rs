@@ -8,6 +8,7 @@
 //! | W decrees were acknowledged since f+1 proposers had relayed a request | overdue: the leader serves others but not this client |
 //! | a request is executed here, or f+1 learners say that it is settled | it is forgotten |
 //! | the clocks go back below the least time of a kept bundle | its requests are forgotten, until the client sends them with an earlier one |
+//! | the gate finds that a client has little headroom | it forgets all of its bundles but one, and postpones that |
 //! | a client is neither in the list nor among those revoked last | its requests are forgotten |
 //!
 //! Only signed requests count (in mode `crash` all do), so that no client can depose leaders with
@@ -66,6 +67,8 @@ struct TrackedRequest {
     /// When this proposer first told a leader of it. Each new leader is told at once.
     told_at: Option<Time>,
     settled_by: NodeSet,
+    /// Whether the leader has got more time for it.
+    has_grace: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +146,7 @@ impl WaitingRequests {
                     backlog: self.bytes + bundle.len(),
                     told_at: None,
                     settled_by: NodeSet::EMPTY,
+                    has_grace: false,
                 });
             }
             if let Some(tracked) = waiting.requests.get_mut(&name) {
@@ -200,6 +204,47 @@ impl WaitingRequests {
 
     pub fn bundles(&self) -> impl Iterator<Item = &Bundle> {
         self.clients.values().flat_map(|waiting| &waiting.bundles)
+    }
+
+    /// The oldest comes first.
+    pub(crate) fn bundles_of(&self, client: ClientId) -> impl Iterator<Item = &Bundle> {
+        let waiting = self.clients.get(&client);
+        waiting.into_iter().flat_map(|waiting| &waiting.bundles)
+    }
+
+    /// Forgets the requests of a kept bundle.
+    pub(crate) fn forget_bundle(&mut self, client: ClientId, digest: &Digest) {
+        if let Some(names) = self.kept(client, digest).map(names_in) {
+            self.forget(client, |requests| {
+                requests.retain(|name, _| !names.contains(name));
+            });
+        }
+    }
+
+    /// Forgets the requests that came after those of a kept bundle.
+    pub(crate) fn forget_bundles_after(&mut self, client: ClientId, digest: &Digest) {
+        let place = self
+            .bundles_of(client)
+            .position(|it| it.digest() == *digest);
+        let Some(place) = place else {
+            return;
+        };
+        let earlier = self.bundles_of(client).take(place + 1);
+        let names = BTreeSet::from_iter(earlier.flat_map(names_in));
+        self.forget(client, |requests| {
+            requests.retain(|name, _| names.contains(name));
+        });
+    }
+
+    /// The requests of a client begin to wait only at `start`. Each is postponed once.
+    pub(crate) fn grant_time(&mut self, client: ClientId, start: Time) {
+        let requests = self.clients.get_mut(&client).into_iter();
+        for tracked in requests.flat_map(|waiting| waiting.requests.values_mut()) {
+            if !std::mem::replace(&mut tracked.has_grace, true) {
+                tracked.since = start;
+                self.oldest = None;
+            }
+        }
     }
 
     /// The names of all tracked requests, by client, as [`RequestNames`] carry them.
@@ -302,7 +347,7 @@ impl WaitingRequests {
         self.oldest = None;
         for waiting in self.clients.values_mut() {
             for tracked in waiting.requests.values_mut() {
-                tracked.since = now.min(tracked.since + by);
+                tracked.since = now.min(tracked.since + by).max(tracked.since);
             }
         }
     }
@@ -415,6 +460,13 @@ impl WaitingClient {
             Some(names).filter(|names| !names.is_empty())
         })
     }
+}
+
+fn names_in(bundle: &Bundle) -> BTreeSet<RequestName> {
+    let view = bundle.view();
+    view.requests()
+        .filter_map(|request| name(&request))
+        .collect()
 }
 
 /// An operation without a session has no name, because no learner will ever execute it.
