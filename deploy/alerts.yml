@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "A named consumer has used at least half of consumer_hold, or has already missed operations."
           runbook: docs/runbook.md#consumer-behind
+      - alert: TwostepClientNearQuota
+        expr: quantile by (job) (0.5, twostep_clients_near_quota) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A client has used at least 90 % of its quota. At 100 %, its appends are refused."
+          runbook: docs/runbook.md#client-near-quota
       - alert: TwostepConsumerDiverged
         expr: quantile by (job) (0.5, twostep_consumers_diverged) > 0
         for: 1m

@@ -436,6 +436,17 @@ pub mod retention {
     };
 }
 
+/// The requests of protocol version 5, usage and quotas, for the gateway, the tools and the simulator.
+pub mod quotas {
+    pub use crate::client::appending::append_or_quota;
+    pub use crate::client::quota::{call_cluster, check_quota_first};
+    pub use crate::execution::cluster_request::{
+        ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit,
+    };
+    pub use crate::execution::usage::ClientUsage;
+    pub use crate::node::observe::usage::{usage_in_words, usage_lines};
+}
+
 /// Waits for the calls of a pool that are under way. No later one begins.
 pub async fn drain(sessions: &crate::SessionPool) {
     sessions.drain().await;

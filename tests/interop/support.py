@@ -22,7 +22,7 @@ PATIENCE_S = 60
 COMMITS = {"0.2.0": "ddb22770", "0.3.0": "e06cae16", "0.4.0": "09e33fe5"}
 # The newest protocol version of each release, and of today's program.
 VERSIONS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
-NEWEST_VERSION = 4
+NEWEST_VERSION = 5
 SWITCH = f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 30s --cluster admin-0"
 # Below the ports that the kernel gives to outgoing connections.
 _ports = itertools.count(random.randrange(10_000, 20_000), 4)

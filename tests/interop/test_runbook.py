@@ -86,6 +86,16 @@ class Runbook(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, f"{line}: {done.stdout}{done.stderr}{cluster.log(name)[-2000:]}")
                 return done.stdout
 
+    def test_quota(self) -> None:
+        run = self.cluster.run
+        keys = run("twostep keygen limited --cluster client-0/cluster.toml").strip()
+        run(f"twostep cluster clients add {keys} --quota 10kB --cluster admin-0")
+        run(f"twostep client put key {'v' * 9_500} --cluster limited")
+        self.alert("ClientNearQuota")
+        self.assertIn("NEAR ITS QUOTA", self.follow(0, *steps("Client near quota")))
+        run(f"twostep cluster clients add {keys} --quota 1MB --cluster admin-0")
+        self.alert("ClientNearQuota", fires=False)
+
     def test_consumers(self) -> None:
         run = self.cluster.run
         run("twostep cluster set retention=1kB consumer_hold=50kB --yes --cluster admin-0")

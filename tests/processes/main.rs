@@ -56,6 +56,7 @@ mod pinning;
 mod producer_command;
 mod producer_state;
 mod proofs;
+mod quotas;
 mod recipes;
 mod repeats;
 mod retention_command;

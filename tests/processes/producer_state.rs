@@ -44,7 +44,7 @@ impl Writer {
     }
 }
 
-fn connect(client: &Path) -> SessionPool {
+pub fn connect(client: &Path) -> SessionPool {
     let options = ClientFolder::load(client).unwrap().options().unwrap();
     SessionPool::new(block_on(Client::connect(options)).unwrap(), PATIENCE)
 }
@@ -61,7 +61,7 @@ fn increment(by: i64) -> Vec<u8> {
 }
 
 /// Returns the decree of a new snapshot, once all nodes have it.
-fn snapshot(testnet: &Testnet) -> u64 {
+pub fn snapshot(testnet: &Testnet) -> u64 {
     let decree = administer(testnet, 0, "snapshot")
         .ok()
         .stdout

@@ -102,8 +102,8 @@ fn nodes_restart_one_by_one_and_then_switch_to_the_new_release() {
         nodes.extend((0..4).rev().map(|node| Embedded::replace(testnet, node)));
         let before = testnet.call(&testnet.client(0), "get release");
         before.refused("the key has no value");
-        let shown = change(testnet, "set version=4 release=1");
-        assert!(shown.contains("version = 4\n  release = 1"), "{shown}");
+        let shown = change(testnet, "set version=5 release=1");
+        assert!(shown.contains("version = 5\n  release = 1"), "{shown}");
         assert_eq!(testnet.answer("get release"), "1\n");
     });
     testnet.wait_learners_equal();

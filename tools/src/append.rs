@@ -11,6 +11,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use twostep_engine::__private::producers::is_valid_name;
+use twostep_engine::__private::quotas::check_quota_first;
 use twostep_engine::{AppendError, BatchError, ProducerError, SessionPool};
 
 use self::input::{Batching, Lines, no_line, read_in_background};
@@ -54,9 +55,16 @@ pub fn run(args: &AppendArgs, connection: &Connection) -> Result<ExitCode> {
     } else {
         Start::FirstLine
     };
-    connection.with_pool(async |sessions| match &args.producer {
-        Some(name) => named::append(connection, sessions, name, start, args.format()).await,
-        None => append_batches(args, sessions).await,
+    connection.with_pool(async |sessions| {
+        // A script that repeats this command at a full quota must not send its input each time. A
+        // repeated key, however, gets its place only from the order.
+        if args.key.is_none() {
+            check_quota_first(sessions.client());
+        }
+        match &args.producer {
+            Some(name) => named::append(connection, sessions, name, start, args.format()).await,
+            None => append_batches(args, sessions).await,
+        }
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -15,6 +15,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 use twostep_engine::__private::consumers::status_lines;
+use twostep_engine::__private::quotas::usage_lines;
 use twostep_engine::__private::{SpaceStatus, are_all_sound, is_quorum_sound};
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
@@ -106,6 +107,7 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         );
         notes.extend(first_full_disk(&known));
         notes.extend(status_lines(&known));
+        notes.extend(usage_lines(&known));
         notes.extend(nearer_leader(&known));
         notes.extend(due_switch(&known));
         let clients = known

@@ -14,9 +14,11 @@ use futures_util::StreamExt;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use twostep_engine::__private::order::BatchHead;
+use twostep_engine::__private::quotas::append_or_quota;
 use twostep_engine::{AppendError, BatchError, Cursor};
 
 use super::batch_lines::operations;
+use super::failure::Failure;
 use super::problem::{IDEMPOTENCY_KEY, Problem, check_plain_body};
 use super::shared::Order;
 use crate::budget::USED_UP;
@@ -78,17 +80,17 @@ pub(crate) async fn append_one(
             );
             response
         }
-        Err(problem) => problem.of_append(headers).into_response(),
+        Err(failure) => failure.of_keyed_append(headers).into_response(),
     }
 }
 
 pub(super) async fn append_batch(
     State(order): State<Arc<Order>>,
     request: Request,
-) -> Result<Json<Places>, Problem> {
+) -> Result<Json<Places>, Failure> {
     let (head, body) = request.into_parts();
     let appended = append_lines(&order, &head, body).await;
-    appended.map_err(|problem| problem.of_append(&head.headers))
+    appended.map_err(|failure| failure.of_keyed_append(&head.headers))
 }
 
 async fn append_body(
@@ -96,15 +98,16 @@ async fn append_body(
     headers: &HeaderMap,
     body: Body,
     exchange: Option<&Exchange>,
-) -> Result<Place, Problem> {
+) -> Result<Place, Failure> {
     let (key, bytes_max) = (key(headers)?, order.sessions.append_bytes_max());
     let operation = read(body, bytes_max).await?;
     let (operation, began) = (
-        operation.ok_or(AppendError::TooLarge(bytes_max))?,
+        operation.ok_or_else(|| Problem::from(AppendError::TooLarge(bytes_max)))?,
         Instant::now(),
     );
     let _passed_on = exchange.map(pass).transpose()?;
-    let appended = order.sessions.append(&operation, key).await?;
+    let appended = append_or_quota(&order.sessions, &operation, key).await;
+    let appended = appended.map_err(Failure::of_batch)?;
     count(order, began, usize::from(!appended.is_repeat));
     Ok(Place {
         repeat: appended.is_repeat,
@@ -112,12 +115,13 @@ async fn append_body(
     })
 }
 
-async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Problem> {
+async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Failure> {
     let (key, bytes_max) = (key(&head.headers)?, order.sessions.batch_bytes_max());
     let operations = read_batch(body, bytes_max).await?;
     let began = Instant::now();
     let _passed_on = pass_on(head)?;
-    let appended = order.sessions.append_batch(&operations, key).await?;
+    let appended = order.sessions.append_batch(&operations, key).await;
+    let appended = appended.map_err(Failure::of_batch)?;
     count(
         order,
         began,

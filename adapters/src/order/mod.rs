@@ -12,6 +12,7 @@ mod appending;
 mod batch_lines;
 pub(crate) mod consumers;
 mod ends;
+mod failure;
 mod lease;
 pub(crate) mod metrics;
 mod newest;

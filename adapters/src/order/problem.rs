@@ -114,7 +114,7 @@ impl From<AppendError> for Problem {
                     Rejection::SessionLapsed,
                 ))),
             ) => {
-                let why = "the cluster has refused this client's operation; the client may be read-only or revoked";
+                let why = "the cluster has refused this client's operation; the client may be read-only or revoked, or its quota was full";
                 return Problem(StatusCode::FORBIDDEN, why.to_owned());
             }
             AppendError::Pool(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -128,6 +128,7 @@ impl From<BatchError> for Problem {
         let status = match error {
             BatchError::Append(error) => return error.into(),
             BatchError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            BatchError::Quota => StatusCode::FORBIDDEN,
             BatchError::Unsupported => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::BAD_REQUEST,
         };

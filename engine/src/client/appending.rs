@@ -5,7 +5,7 @@ use twostep_crypto::{Context, digest_unscoped};
 use twostep_protocol::__private::Rule;
 
 use super::cursor::Cursor;
-use super::pool::{PoolError, SessionPool};
+use super::pool::{PoolError, QUOTA_FULL, SessionPool, Unappended};
 use super::service::CallKind;
 use crate::execution::append_batch::{BatchHead, encode_call, members_bytes};
 use crate::message::part::{Append, AppendFate, AppendReply};
@@ -51,6 +51,9 @@ pub enum BatchError {
     /// As for a single append.
     #[error(transparent)]
     Append(#[from] AppendError),
+    /// The client's quota is full. Nothing was appended.
+    #[error("{QUOTA_FULL}")]
+    Quota,
 }
 
 /// Why an append has no place. An error covers this call: an earlier one with the same key may
@@ -83,7 +86,8 @@ impl SessionPool {
     /// the same `key`. The cluster remembers a key for a day, or for 250,000 later keys of the client.
     ///
     /// # Errors
-    /// [`AppendError`].
+    /// [`AppendError`]. A [full quota](super::Client::is_quota_full) shows as
+    /// [`Rejection::SessionLapsed`](super::Rejection::SessionLapsed).
     ///
     /// # Cancel safety
     /// After a drop, the operation may still be appended. Repeat it with the same `key`.
@@ -92,15 +96,12 @@ impl SessionPool {
         operation: &[u8],
         key: Option<&[u8]>,
     ) -> Result<Appended, AppendError> {
-        if !self.has_rule(Rule::Appends).await? {
-            return Err(AppendError::Unsupported);
-        }
-        if operation.len() > self.append_bytes_max() {
-            return Err(AppendError::TooLarge(self.append_bytes_max()));
-        }
-        let key = key.map(short_key);
-        self.send_append(&Append { key, operation }.to_bytes())
-            .await
+        let appended = append_or_quota(self, operation, key).await;
+        appended.map_err(|error| match error {
+            BatchError::Append(error) => error,
+            BatchError::Quota => Unappended::Quota.into_pool_error().into(),
+            other => unreachable!("a single append has no such error: {other}"),
+        })
     }
 
     /// The most bytes of a batch, with 25 for each operation.
@@ -150,12 +151,17 @@ impl SessionPool {
         })
     }
 
-    async fn send_append(&self, request: &[u8]) -> Result<Appended, AppendError> {
-        let committed = self.request(CallKind::Part, request).await?;
-        let reply = AppendReply::parse(&committed.reply).ok_or(PoolError::Unknown)?;
+    async fn send_append(&self, request: &[u8]) -> Result<Appended, BatchError> {
+        let committed = self.request_to_append(&[], CallKind::Part, request).await;
+        let committed = committed.map_err(|error| match error {
+            Unappended::Quota => BatchError::Quota,
+            Unappended::Pool(error) => AppendError::Pool(error).into(),
+        })?;
+        let reply = AppendReply::parse(&committed.reply);
+        let reply = reply.ok_or(AppendError::Pool(PoolError::Unknown))?;
         let cursor = self.client().cursor(reply.decree, reply.index);
         if reply.fate == AppendFate::KeyReused {
-            return Err(AppendError::KeyReused(cursor));
+            return Err(AppendError::KeyReused(cursor).into());
         }
         let is_repeat = reply.fate == AppendFate::Repeated;
         Ok(Appended {
@@ -164,6 +170,25 @@ impl SessionPool {
             is_repeat,
         })
     }
+}
+
+/// As [`SessionPool::append`], but with an error that can name the quota. It is
+/// [`BatchError::Quota`] or [`BatchError::Append`].
+pub async fn append_or_quota(
+    pool: &SessionPool,
+    operation: &[u8],
+    key: Option<&[u8]>,
+) -> Result<Appended, BatchError> {
+    let has_rule = pool.has_rule(Rule::Appends).await;
+    if !has_rule.map_err(AppendError::from)? {
+        return Err(AppendError::Unsupported.into());
+    }
+    if operation.len() > pool.append_bytes_max() {
+        return Err(AppendError::TooLarge(pool.append_bytes_max()).into());
+    }
+    let key = key.map(short_key);
+    pool.send_append(&Append { key, operation }.to_bytes())
+        .await
 }
 
 fn short_key(key: &[u8]) -> [u8; 16] {

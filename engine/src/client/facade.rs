@@ -17,6 +17,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -31,12 +32,13 @@ use super::inbox::Inbox;
 use super::order_questions::{Asker, HOLDS_MAX, Hold, NoAnswer, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
+use super::quota_watch::{QuotaQuestion, QuotaReports, QuotaWatch};
 use super::read_ahead::Shares;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SentRead, SessionError, serve,
 };
-use super::{CallRefused, Freshness, SessionHandle};
+use super::{CallRefused, Freshness, SessionHandle, timer};
 use crate::configuration::Configuration;
 use crate::execution::producers::wire::Generation;
 use crate::message::admin::{AdminReply, AdminRequest};
@@ -44,6 +46,9 @@ use crate::message::batch::request_bytes;
 use crate::order::held::Held;
 use crate::order::messages;
 use crate::types::{ClientId, NodeId, Seq, SessionId};
+
+/// A caller waits at most this long for the learners' word about the quota.
+const QUOTA_PATIENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A client of one cluster with one identity. Dropping it ends its sessions and calls.
 #[derive(Debug)]
@@ -57,6 +62,7 @@ pub struct Client {
     pub(super) order_timeout: OrderTimeout,
     pub(super) read_ahead: Shares,
     pub(super) holds: Holds,
+    pub(super) quota: Quota,
     /// How long one call, or the opening of a session, may take.
     pub(super) call_timeout: Duration,
 }
@@ -113,6 +119,43 @@ impl Holds {
     }
 }
 
+/// The callers' side of the loop's [`QuotaWatch`](super::quota_watch::QuotaWatch).
+#[derive(Clone, Debug)]
+pub(super) struct Quota {
+    shared: Shared,
+    reports: Arc<QuotaReports>,
+    patience: Duration,
+}
+
+impl Quota {
+    /// Whether an operation must not be sent. It asks the learners only after a sign of a full quota.
+    pub async fn withholds(&self) -> bool {
+        self.reports.may_be_full.load(Relaxed) && self.ask().await
+    }
+
+    /// Whether f+1 learners report a full quota now.
+    pub async fn ask(&self) -> bool {
+        let asked = async {
+            let (answer, answered) = oneshot::channel();
+            let _permit = self.shared.permit().await?;
+            let question = Command::AskQuota(QuotaQuestion { answer, _permit });
+            self.shared.commands.send(question).ok()?;
+            answered.await.ok()
+        };
+        Box::pin(timer::within(self.patience, asked)).await == Some(Some(true))
+    }
+
+    /// Makes the next operation wait for the learners' word.
+    pub fn suspect(&self) {
+        self.reports.may_be_full.store(true, Relaxed);
+    }
+
+    /// It rises whenever the learners report a full quota.
+    pub fn full_count(&self) -> u64 {
+        self.reports.full_count.load(Relaxed)
+    }
+}
+
 impl Client {
     /// Starts the client's thread and waits until it is connected to f+1 proposers and f+1
     /// learners.
@@ -132,26 +175,34 @@ impl Client {
         let thread = std::thread::Builder::new().name("twostep-client".to_owned());
         let gathering = Arc::<Gathering>::default();
         let of_loop = Arc::clone(&gathering);
+        let reports = Arc::<QuotaReports>::default();
+        let watch = QuotaWatch::new(Arc::clone(&reports));
         let thread = thread
-            .spawn(move || serve(options, report, changed, of_loop))
+            .spawn(move || serve(options, report, changed, of_loop, watch))
             .map_err(ConnectError::Thread)?;
         let connected = Handover::new(connected, |commands| drop(commands.send(Command::Stop)));
         let commands = connected
             .take()
             .await
             .map_err(|_| ConnectError::Stopped)??;
+        let shared = Shared {
+            commands: commands.clone(),
+            permits,
+            gathering: Arc::clone(&gathering),
+        };
         Ok(Client {
             id,
             holds: Holds(Shared {
-                commands: commands.clone(),
-                permits: Arc::new(Semaphore::new(HOLDS_MAX)),
-                gathering: Arc::clone(&gathering),
-            }),
-            shared: Shared {
                 commands,
-                permits,
+                permits: Arc::new(Semaphore::new(HOLDS_MAX)),
                 gathering,
+            }),
+            quota: Quota {
+                shared: shared.clone(),
+                reports,
+                patience: call_timeout.min(QUOTA_PATIENCE_MAX),
             },
+            shared,
             clusters,
             thread: Some(thread),
             reader: Mutex::new(None),

@@ -19,7 +19,7 @@
 
 #![deny(missing_docs)]
 
-mod appending;
+pub(crate) mod appending;
 mod backlog;
 mod belief;
 /// Has no items. Programs of earlier releases may name it.
@@ -54,6 +54,8 @@ pub(crate) mod pipeline;
 mod pipelines;
 mod pool;
 pub(crate) mod producer;
+pub(crate) mod quota;
+mod quota_watch;
 mod read_ahead;
 mod reads;
 pub(crate) mod saved_state;
@@ -128,9 +130,10 @@ pub enum Rejection {
     /// The session has executed another operation under this number.
     #[error("the session has executed another operation under this number")]
     SeqReused,
-    /// The cluster has dropped the session.
+    /// The cluster has dropped the session. It also does that to refuse an operation of a client that
+    /// is read-only, or whose [quota is full](Client::is_quota_full).
     #[error(
-        "this client is read-only or revoked, or the cluster dropped the session by age or to make room. If a new session fails too, ask an admin whether this client may write"
+        "this client is read-only or revoked, or its quota is full, or the cluster dropped the session by age or to make room. If a new session fails too, ask an admin whether this client may write"
     )]
     SessionLapsed,
     /// The session was closed before the client sent the request.

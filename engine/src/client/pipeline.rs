@@ -10,7 +10,7 @@
 //! | a full batch waits | makes its call. The pacer sends it when the links have capacity |
 //! | less waits | makes its call when the pacer would send it, so a lone operation leaves at once |
 //! | a gap, or a call without an answer | lets all calls end, halves its window, and sends the batches without a place again |
-//! | any other refusal | lets all calls end, and fails all operations without a place |
+//! | any other refusal, or f+1 learners report a full quota | lets all calls end, and fails all operations without a place |
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -263,6 +263,12 @@ impl Pipeline {
             }
         };
         self.recovery = self.recovery.max(Some(recovery));
+    }
+
+    /// Ends the pipeline because f+1 learners have reported a full quota. No batch gets another try.
+    pub(super) fn on_quota_full(&mut self) {
+        self.refusal.get_or_insert(Refusal::Quota);
+        self.due = Some(Time(0));
     }
 
     /// Removes the oldest operations if their fate is final.

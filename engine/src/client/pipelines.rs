@@ -117,6 +117,12 @@ impl PipelineHandle {
         Ok(fate)
     }
 
+    /// Ends the pipeline in place of the next operation, so that no later one leaves a gap.
+    pub fn end_at_quota(&self) {
+        lock(&self.0.state).pipeline.on_quota_full();
+        self.0.waker.wake();
+    }
+
     /// Waits for the operations below `end`. Returns the fate of the first one that has failed.
     pub async fn failure_below(&self, end: u64) -> Option<Fate> {
         let mut progress = self.0.progress.subscribe();
@@ -199,6 +205,16 @@ impl Pipelines {
         outcome(pipeline);
         running.due = pipeline.deadline();
         true
+    }
+
+    /// Ends the pipelines that have operations to append. An idle one may wait until room returns.
+    pub fn on_quota_full(&mut self) {
+        for running in self.running.values() {
+            let pipeline = &mut lock(&running.shared.state).pipeline;
+            if pipeline.bytes_with(OPERATION_BYTES) > 0 {
+                pipeline.on_quota_full();
+            }
+        }
     }
 
     pub fn turn(&mut self, core: &mut ClientCore, now: Time) {

@@ -20,10 +20,9 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use twostep_protocol::__private::Rule;
 
-use super::CallRefused;
 use super::facade::{Client, Session};
 use super::service::{CallError, CallKind, Committed, SessionError};
-use super::timer;
+use super::{CallRefused, Rejection, timer};
 use crate::disk::lock;
 
 /// The most calls under way. Further ones wait.
@@ -36,6 +35,8 @@ const CROWDED_FOR: Duration = Duration::from_secs(60);
 const PROLONGED_MAX: Duration = Duration::from_secs(3600);
 /// The pause that the pool advises after a call has run out of time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) const QUOTA_FULL: &str = "this client's quota is full; wait until its oldest operations leave the retention, or ask an admin to raise it with `twostep cluster clients add KEYS --quota SIZE`";
 
 /// Opens and replaces sessions by itself.
 #[derive(Debug)]
@@ -78,6 +79,37 @@ pub enum PoolError {
     /// See [`CallError`].
     #[error(transparent)]
     Call(CallError),
+}
+
+/// Why an operation has no reply. [`PoolError`] cannot get a variant for the quota.
+#[derive(Debug)]
+pub(super) enum Unappended {
+    /// It was not executed, and never will be.
+    Quota,
+    Pool(PoolError),
+}
+
+impl<E: Into<PoolError>> From<E> for Unappended {
+    fn from(error: E) -> Unappended {
+        Unappended::Pool(error.into())
+    }
+}
+
+impl Unappended {
+    /// The quota looks as it does to a session that the learners have refused.
+    pub fn into_pool_error(self) -> PoolError {
+        match self {
+            Unappended::Quota => CallError::Rejected(Rejection::SessionLapsed).into(),
+            Unappended::Pool(error) => error,
+        }
+    }
+}
+
+/// Whether the quota applies to a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Append,
+    Other,
 }
 
 impl From<CallError> for PoolError {
@@ -132,12 +164,14 @@ impl SessionPool {
         before: &[Vec<u8>],
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
-        if operation.len() > self.client.request_bytes_max() {
+        let ended = if operation.len() > self.client.request_bytes_max() {
             let _permit = self.call_permits.acquire().await;
-            return Box::pin(self.call_in_parts(before, operation)).await;
-        }
-        self.request_behind(before, CallKind::Operation, operation)
-            .await
+            Box::pin(self.call_in_parts(before, operation)).await
+        } else {
+            self.request_to_append(before, CallKind::Operation, operation)
+                .await
+        };
+        ended.map_err(Unappended::into_pool_error)
     }
 
     pub(super) async fn has_rule(&self, rule: Rule) -> Result<bool, PoolError> {
@@ -149,7 +183,19 @@ impl SessionPool {
         kind: CallKind,
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
-        self.request_behind(&[], kind, operation).await
+        let ended = self.request_behind(&[], kind, operation, Purpose::Other);
+        ended.await.map_err(Unappended::into_pool_error)
+    }
+
+    /// Withholds the request while f+1 learners report a full quota.
+    pub(super) async fn request_to_append(
+        &self,
+        before: &[Vec<u8>],
+        kind: CallKind,
+        operation: &[u8],
+    ) -> Result<Committed, Unappended> {
+        self.request_behind(before, kind, operation, Purpose::Append)
+            .await
     }
 
     async fn request_behind(
@@ -157,7 +203,9 @@ impl SessionPool {
         before: &[Vec<u8>],
         kind: CallKind,
         operation: &[u8],
-    ) -> Result<Committed, PoolError> {
+        purpose: Purpose,
+    ) -> Result<Committed, Unappended> {
+        let quota = (purpose == Purpose::Append).then_some(&self.client.quota);
         let deadline = self.deadline();
         // Programs may queue any number of calls, so this wait has no limit.
         let mut permit = self
@@ -169,6 +217,12 @@ impl SessionPool {
         let last_try = deadline.max(Instant::now() + self.client.call_timeout.min(PROLONGED_MAX));
         loop {
             time_left(last_try)?;
+            if let Some(quota) = quota
+                && quota.withholds().await
+            {
+                return Err(Unappended::Quota);
+            }
+            let full_count = self.client.quota.full_count();
             let pooled = self.idle().pop();
             let was_pooled = pooled.is_some();
             let session = match pooled {
@@ -179,10 +233,27 @@ impl SessionPool {
                 self.idle().push(session);
                 return Err(late.into());
             }
+            // A report may have come while the session was opening.
+            if quota.is_some_and(|quota| quota.full_count() != full_count) {
+                self.idle().push(session);
+                return Err(Unappended::Quota);
+            }
             let tried = Instant::now();
             let call = session.make_call(kind, operation.to_vec());
             let (ended, is_reusable) = behind(&session, before, call).await;
             let session = is_reusable.then_some(session);
+            if let Some(quota) = quota {
+                // A report since this try began may have made the client withdraw it.
+                let was_full = quota.full_count() != full_count;
+                let is_refused = match ended {
+                    Err(CallError::Rejected(_)) => was_full || quota.ask().await,
+                    Err(CallError::Busy { .. }) => was_full,
+                    _ => false,
+                };
+                if is_refused {
+                    return Err(Unappended::Quota);
+                }
+            }
             match ended {
                 Ok(committed) => {
                     self.idle().extend(session);
@@ -274,13 +345,20 @@ impl SessionPool {
         &self,
         before: &[Vec<u8>],
         operation: &[u8],
-    ) -> Result<Committed, PoolError> {
+    ) -> Result<Committed, Unappended> {
         let _permit = self.large_permit.acquire().await;
+        let quota = &self.client.quota;
+        if quota.withholds().await {
+            return Err(Unappended::Quota);
+        }
         let mut transaction = self.client.transaction().await?;
-        transaction
-            .write(operation)
-            .await
-            .map_err(|_| PoolError::Aborted)?;
+        if transaction.write(operation).await.is_err() {
+            return Err(if quota.ask().await {
+                Unappended::Quota
+            } else {
+                PoolError::Aborted.into()
+            });
+        }
         if before.is_empty() {
             return Ok(transaction.commit().await?);
         }

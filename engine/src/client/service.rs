@@ -14,10 +14,12 @@ use super::gathering::Gathering;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::pipelines::{NewPipeline, Pipelines};
+use super::quota_watch::{QuotaQuestion, QuotaWatch};
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
 };
+use crate::execution::producers::wire::Refusal;
 use crate::message::admin::ChangeRefused;
 use crate::message::{Message, WireError};
 use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time, earlier};
@@ -194,6 +196,7 @@ pub(super) enum Command {
     Read(Read),
     AskAboutOrder(OrderQuestion),
     Hold(Hold),
+    AskQuota(QuotaQuestion),
     /// Asks for the proposers and learners without a link, with the reasons.
     MissingLinks(oneshot::Sender<Vec<(NodeId, String)>>, OwnedSemaphorePermit),
     Produce(Box<NewPipeline>),
@@ -244,6 +247,7 @@ pub(super) fn serve(
     report: Report,
     clusters: watch::Sender<Cluster>,
     gathering: Arc<Gathering>,
+    quota: QuotaWatch,
 ) {
     // A place for each call under way and each held question, one Close per session, and the Stop at the end.
     let commands_max =
@@ -267,6 +271,7 @@ pub(super) fn serve(
         order_questions: OrderQuestions::default(),
         pending: Pending::default(),
         pipelines: Pipelines::new(client.waker()),
+        quota,
         clusters,
         stopped: false,
     };
@@ -288,6 +293,7 @@ struct ClientService {
     order_questions: OrderQuestions,
     pending: Pending,
     pipelines: Pipelines,
+    quota: QuotaWatch,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
 }
@@ -309,16 +315,23 @@ impl Application for ClientService {
     }
 
     fn done(&mut self, _: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
-        if !self
-            .pipelines
-            .tell(token, |pipeline| pipeline.on_done(token, outcome))
-        {
+        let is_told = self.pipelines.tell(token, |pipeline| {
+            pipeline.on_done(token, outcome);
+            if pipeline.refusal() == Some(Refusal::Quota) {
+                self.quota.on_refused();
+            }
+        });
+        if !is_told {
             self.pending.done(session, token, outcome);
         }
     }
 
     fn answered(&mut self, _: Time, token: u64, outcome: ReadOutcome<'_>) {
-        self.pending.answered(token, outcome);
+        if token == QuotaWatch::TOKEN {
+            self.quota.on_answer(outcome);
+        } else {
+            self.pending.answered(token, outcome);
+        }
     }
 
     fn order_answered(&mut self, node: NodeId, answer: &[u8]) {
@@ -331,6 +344,9 @@ impl Application for ClientService {
         self.gathering.end();
         while let Some(command) = self.commands.receive() {
             self.take(client, command);
+        }
+        if self.quota.turn(client.core, client.now) {
+            self.pipelines.on_quota_full();
         }
         self.begin_reads(client.core, client.now);
         let sessions: Vec<SessionHandle> = self.waiting.keys().copied().collect();
@@ -348,7 +364,10 @@ impl Application for ClientService {
             self.gathering.begin();
         }
         let connecting = self.connecting.as_ref().map(|(_, _, until)| *until);
-        earlier(connecting, self.pipelines.deadline())
+        earlier(
+            earlier(connecting, self.quota.deadline()),
+            self.pipelines.deadline(),
+        )
     }
 
     fn stopping(&self) -> bool {
@@ -387,6 +406,7 @@ impl ClientService {
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
+            Command::AskQuota(question) => self.quota.ask(question),
             Command::MissingLinks(answer, _permit) => drop(answer.send(client.unreachable())),
             Command::Produce(new) => self.pipelines.start(*new),
             Command::Open { answer, .. } if answer.is_closed() => {}

@@ -3,11 +3,13 @@
 pub(crate) mod append_batch;
 pub(crate) mod append_keys;
 pub(crate) mod changes;
+pub(crate) mod cluster_request;
 pub(crate) mod entries;
 pub(crate) mod epoch_plan;
 pub mod executor;
 pub(crate) mod kind;
 pub(crate) mod link;
+mod management;
 pub(crate) mod meter;
 pub mod notes;
 pub mod null;
@@ -24,7 +26,9 @@ pub mod session;
 pub mod snapshot;
 pub mod state_machine;
 pub(crate) mod stream;
+mod table_frame;
 mod type_check;
+pub(crate) mod usage;
 
 #[cfg(feature = "store")]
 pub use crate::store::key_value;

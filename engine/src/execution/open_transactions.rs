@@ -17,6 +17,8 @@ use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
 use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
 use crate::execution::retention::{self, RetentionFrame, RetentionTable};
 use crate::execution::state_machine::{Context, SnapshotReader};
+use crate::execution::table_frame::{self, TableFrame};
+use crate::execution::usage::UsageTable;
 use crate::message::part::Part;
 use crate::types::{ClientId, SessionId, Timestamp};
 
@@ -33,6 +35,7 @@ pub struct OpenTransactions {
     pub(super) producers: ProducerTable,
     /// What an image has brought, until the executor shares it with the threads of the order.
     pub(super) loaded_retention: RetentionTable,
+    pub(super) loaded_usage: UsageTable,
 }
 
 /// The open transactions after one decree.
@@ -42,6 +45,7 @@ pub struct TransactionImage {
     keys: VecDeque<KeyFrame>,
     producers: VecDeque<ProducerFrame>,
     pub(super) retention: VecDeque<RetentionFrame>,
+    pub(super) tables: VecDeque<TableFrame>,
 }
 
 type Name = (ClientId, SessionId);
@@ -110,6 +114,7 @@ impl OpenTransactions {
             keys: self.keys.image(),
             producers: self.producers.image(),
             retention: VecDeque::new(),
+            tables: VecDeque::new(),
         }
     }
 
@@ -120,6 +125,13 @@ impl OpenTransactions {
         }
         if let Some(retention) = frame.strip_prefix(&retention::FRAME_PREFIX) {
             return self.loaded_retention.feed(retention);
+        }
+        if let Some(table) = frame.strip_prefix(&table_frame::FRAME_PREFIX) {
+            match TableFrame::parse(table)? {
+                Some(TableFrame::Usage(frame)) => self.loaded_usage.feed(frame),
+                None => {}
+            }
+            return Ok(());
         }
         if let Some(page) = frame.strip_prefix(&MARK) {
             return self.keys.feed(page);
@@ -158,7 +170,8 @@ impl SnapshotReader for TransactionImage {
         let Some(((client, session), deadline, piece)) = self.pieces.pop_front() else {
             let written = (self.keys.pop_front().map(|frame| frame.write(chunk)))
                 .or_else(|| self.producers.pop_front().map(|frame| frame.write(chunk)))
-                .or_else(|| self.retention.pop_front().map(|frame| frame.write(chunk)));
+                .or_else(|| self.retention.pop_front().map(|frame| frame.write(chunk)))
+                .or_else(|| self.tables.pop_front().map(|frame| frame.write(chunk)));
             return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);

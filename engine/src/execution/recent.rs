@@ -16,6 +16,7 @@ use super::notes::{Assembled, ExecutedDecree, Note};
 use super::retention::RetentionTable;
 use super::retention::weight::{Tally, Weight};
 use super::state_machine::SnapshotReader;
+use super::usage::UsageTable;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::disk::lock;
@@ -58,6 +59,7 @@ struct Watched {
     /// Of the task that saves notes.
     saver: Mutex<Option<WakeUp>>,
     retention: Mutex<RetentionTable>,
+    usage: Mutex<UsageTable>,
 }
 
 #[derive(Debug, Default)]
@@ -318,6 +320,11 @@ impl SharedDecrees {
     /// Only the executor changes it. It waits for this lock after each decree, so hold it briefly.
     pub(crate) fn retention(&self) -> MutexGuard<'_, RetentionTable> {
         lock(&self.0.retention)
+    }
+
+    /// Only the executor changes it. It waits for this lock for each bundle, so hold it briefly.
+    pub(crate) fn usage(&self) -> MutexGuard<'_, UsageTable> {
+        lock(&self.0.usage)
     }
 
     fn on_step(&self, recent: &mut Recent) {

@@ -342,12 +342,7 @@ impl Registry {
             }
             _ => None,
         };
-        let mut learners = self
-            .configuration
-            .members()
-            .iter()
-            .filter(|one| one.roles.learner);
-        if self.has_learners && learners.any(|one| Some(one.public.client_id()) == silenced) {
+        if silenced.is_some_and(|client| self.makes_blocks(client)) {
             return Err(ChangeRefused::Admin);
         }
         let revoked = match change {
@@ -397,6 +392,25 @@ impl Registry {
         clients.count_change();
         self.clients = Arc::new(clients);
         Ok(revoked)
+    }
+
+    /// Whether the client is a learner of an ABCI chain, which must stay able to write.
+    pub(super) fn makes_blocks(&self, client: ClientId) -> bool {
+        let members = self.configuration.members().iter();
+        let mut learners = members.filter(|one| one.roles.learner);
+        self.has_learners && learners.any(|one| one.public.client_id() == client)
+    }
+
+    /// Takes an edited copy of the list as the next change, if it fits.
+    pub(super) fn replace_clients(
+        &mut self,
+        mut clients: ClientDirectory,
+    ) -> Result<(), ChangeRefused> {
+        self.check_room(&clients)?;
+        clients.count_change();
+        self.clients = Arc::new(clients);
+        self.publish();
+        Ok(())
     }
 
     fn check_room(&self, clients: &ClientDirectory) -> Result<(), ChangeRefused> {

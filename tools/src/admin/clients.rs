@@ -1,11 +1,14 @@
 //! `twostep cluster clients`: lists, adds and revokes the clients of a running cluster.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::quotas::{ClientUsage, usage_in_words};
 use twostep_engine::client::Session;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Configuration;
@@ -14,18 +17,23 @@ use twostep_engine::message::admin::Change;
 use super::how::How;
 use super::members::show_change;
 use super::ordering::{page, propose, withheld};
+use super::quota;
+use super::quota_file::{ClientWithQuota, Quota};
 use crate::connection::Connection;
+
+/// How many of the largest users follow the list.
+const LARGEST_USERS: usize = 20;
 
 #[derive(Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "it is parsed once")]
 pub enum ClientsCommand {
-    /// List all clients
+    /// List all clients, with their usage and quotas
     List {
         /// Print one line of JSON per client
         #[arg(long)]
         json: bool,
     },
-    /// Add a client, or change its permissions
+    /// Add a client, or change its permissions or its quota
     Add {
         /// The client's public keys, as printed by `twostep keygen`
         keys: PublicIdentity,
@@ -43,6 +51,11 @@ pub enum ClientsCommand {
         /// Maximum number of open sessions for this client. It can only lower the cluster's limit
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         sessions: Option<u32>,
+        /// Maximum bytes that this client may have appended within the retention, such as 10GiB.
+        /// `none` removes the quota. Without this flag, a listed client keeps its quota, and a new
+        /// one has none
+        #[arg(long, value_name = "SIZE")]
+        quota: Option<Quota>,
         #[command(flatten)]
         how: How,
     },
@@ -68,6 +81,7 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
             read_only,
             no_order,
             sessions,
+            quota,
             how,
         } => {
             let entry = ClientEntry {
@@ -76,6 +90,14 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                 read_only: *read_only,
                 sessions_max: *sessions,
             };
+            if let Some(quota) = *quota {
+                let wanted = ClientWithQuota {
+                    entry,
+                    reads_order: !no_order,
+                    quota,
+                };
+                return quota::propose(connection, wanted, how);
+            }
             if *no_order {
                 connection.follow()?;
                 let version = connection.configuration()?.version();
@@ -98,22 +120,43 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     propose(connection, change, how)
 }
 
+/// Scripts read the lines of the list, so the figures of clients without a quota are a notice.
+fn show_largest(mut all: Vec<ClientUsage>) {
+    let bytes = |one: &ClientUsage| one.appended_bytes.saturating_add(one.other_bytes);
+    all.sort_by_key(|one| Reverse(bytes(one)));
+    print_notice!("the largest users within the retention; --json has all:");
+    for one in all.iter().take(LARGEST_USERS) {
+        print_notice!("  {}: {}", ClientId(one.client), usage_in_words(one));
+    }
+}
+
 async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<ExitCode> {
     let mut after = ClientId([0; 16]);
+    let mut usages: Option<BTreeMap<_, _>> = None;
     loop {
         let (_, clients) = page(session, after).await?;
         let withheld = withheld(session, now, after).await?;
+        if usages.is_none() && Rule::Quotas.holds_in(now.version()) {
+            usages = Some(quota::all_usage(session).await?);
+        }
         let Some(last) = clients.last() else {
+            if let Some(usages) = usages.filter(|_| !as_json) {
+                show_largest(usages.into_values().collect());
+            }
             return Ok(ExitCode::SUCCESS);
         };
         after = last.public.client_id();
         for entry in &clients {
             let id = entry.public.client_id();
+            let usage = usages.as_ref();
+            let usage = usage.map(|all| all.get(&id).copied().unwrap_or_default());
             if as_json {
                 let line = serde_json::json!({
                     "client": id.to_string(), "keys": entry.public, "admin": now.admins().get(id).is_some(),
                     "node": now.find(&entry.public).map(|node| node.0), "trusted": entry.trusted, "read_only": entry.read_only,
                     "no_order": withheld.contains(&id), "sessions": entry.sessions_max,
+                    "appended_bytes": usage.map(|it| it.appended_bytes), "other_bytes": usage.map(|it| it.other_bytes),
+                    "quota_bytes": usage.and_then(|it| it.quota_bytes),
                 });
                 print_line!("{line}");
                 continue;
@@ -131,7 +174,9 @@ async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<E
             } else {
                 ""
             };
-            print_line!("{id}{admin}{node}{trusted}{read_only}{no_order}{sessions}");
+            let usage = usage.filter(|it| it.quota_bytes.is_some());
+            let usage = usage.map_or_else(String::new, |it| format!("  {}", usage_in_words(&it)));
+            print_line!("{id}{admin}{node}{trusted}{read_only}{no_order}{sessions}{usage}");
         }
     }
 }

@@ -14,6 +14,8 @@ mod how;
 mod members;
 mod new;
 mod ordering;
+mod quota;
+mod quota_file;
 mod retention;
 mod retention_file;
 mod settings;
@@ -41,6 +43,7 @@ use self::how::{Force, How};
 use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
+use self::quota_file::SignedQuota;
 use self::retention_file::SignedRetention;
 use self::settings::Setting;
 pub use self::survey::Survey;
@@ -198,6 +201,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
                 return retention::sign(connection, change, signed);
             }
+            if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
+                return quota::sign(connection, change, signed);
+            }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::sign(change, decision, &connection.folder()?);
             }
@@ -221,6 +227,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         ClusterCommand::Submit { change, force } => {
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
                 return retention::submit(connection, change, &signed);
+            }
+            if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
+                return quota::submit(connection, change, &signed);
             }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, change, &decision);

@@ -137,7 +137,8 @@ pub fn submit(connection: &Connection, signed: SignedChange, is_forced: bool) ->
     })
 }
 
-fn before(client: ClientId) -> ClientId {
+/// The id after which a list begins with this client.
+pub fn before(client: ClientId) -> ClientId {
     ClientId(
         u128::from_be_bytes(client.0)
             .saturating_sub(1)
@@ -193,21 +194,14 @@ impl View<'_> {
     async fn holds(&self, change: &Change) -> Result<bool> {
         let (holds, words) = match change {
             Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
-                let (client, now) = (
-                    entry.public.client_id(),
-                    self.client.cluster().configuration,
-                );
-                let found = self.find(client).await?;
-                let reads = !withheld(self.session, &now, before(client))
-                    .await?
-                    .contains(&client);
+                let reads_order = matches!(change, Change::SetClient(_));
                 (
-                    found == Some(**entry) && reads == matches!(change, Change::SetClient(_)),
+                    has_rights(self.client, self.session, entry, reads_order).await?,
                     "the client has these rights already",
                 )
             }
             Change::RevokeClient(client) => (
-                self.find(*client).await?.is_none(),
+                find(self.session, *client).await?.is_none(),
                 "the cluster does not have this client",
             ),
             Change::Withdraw if self.waiting.is_none() => {
@@ -227,14 +221,6 @@ impl View<'_> {
             print_notice!("{words}");
         }
         Ok(holds)
-    }
-
-    async fn find(&self, client: ClientId) -> Result<Option<ClientEntry>> {
-        let (_, clients) = page(self.session, before(client)).await?;
-        Ok(clients
-            .first()
-            .copied()
-            .filter(|entry| entry.public.client_id() == client))
     }
 
     async fn wait_again(&self, waiting: &Waiting) -> Result<ExitCode> {
@@ -294,6 +280,27 @@ impl View<'_> {
 fn survey(connection: &Connection, client: &Client) -> Result<Survey> {
     let transport = connection.folder()?.cluster.carrier.transport;
     Ok(Survey::take(client.cluster(), transport))
+}
+
+/// Whether the cluster lists a client with exactly these rights.
+pub async fn has_rights(
+    admin: &Client,
+    session: &Session,
+    entry: &ClientEntry,
+    reads_order: bool,
+) -> Result<bool> {
+    let client = entry.public.client_id();
+    let found = find(session, client).await?;
+    let withheld = withheld(session, &admin.configuration(), before(client)).await?;
+    Ok(found == Some(*entry) && withheld.contains(&client) != reads_order)
+}
+
+async fn find(session: &Session, client: ClientId) -> Result<Option<ClientEntry>> {
+    let (_, clients) = page(session, before(client)).await?;
+    Ok(clients
+        .first()
+        .copied()
+        .filter(|entry| entry.public.client_id() == client))
 }
 
 /// The number of changes so far, and the next clients.

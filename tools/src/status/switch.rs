@@ -5,7 +5,7 @@ use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
 
 /// Each version after the first, and the faults that it mends.
-const MENDS: [(u32, &str); 11] = [
+const MENDS: [(u32, &str); 12] = [
     (2, "a lying leader can run a request at an old time"),
     (2, "an agreed time that ran ahead cannot be set back"),
     (
@@ -32,6 +32,7 @@ const MENDS: [(u32, &str); 11] = [
     (4, "a restore forgets the keys of appends"),
     (4, "the client of a removed node keeps its open sessions"),
     (4, "refused requests push operations out of the order"),
+    (5, "no quota can keep one client from filling all disks"),
 ];
 
 pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
@@ -69,7 +70,7 @@ mod tests {
         let mixed = due_switch(&[&upgraded, &old]).unwrap();
         assert!(mixed.contains("Replace the program on nodes 3."), "{mixed}");
         let due = due_switch(&[&upgraded]).unwrap();
-        assert!(due.contains("cluster set version=4") && due.contains("old time"));
+        assert!(due.contains("cluster set version=5") && due.contains("old time"));
         assert_eq!(due_switch(&[&upgraded, &switched]), None);
         assert_eq!(due_switch(&[]), None);
         assert!(MENDS.iter().any(|(since, _)| *since == PROTOCOL_VERSION));

@@ -1,6 +1,5 @@
 //! The routes below `/order/producers`. `docs/producers.md` has the fields and the statuses.
 
-mod failure;
 pub(super) mod target;
 
 use std::sync::Arc;
@@ -18,9 +17,9 @@ use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::producers::{Form, NamedAppend, Names, Produced, ProducerState};
 use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 
-use self::failure::Failure;
 use self::target::{Name, append_head, check_no_parameters};
 use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
+use super::failure::Failure;
 use super::problem::{IDEMPOTENCY_KEY, Problem};
 use super::shared::Order;
 

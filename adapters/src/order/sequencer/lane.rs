@@ -5,6 +5,7 @@
 //! | at its arrival, if no other one waits | its predecessor may be in flight at another gateway |
 //! | behind a try of its predecessor that is newer than its own | that keeps appends pipelined |
 //! | once `next` has reached its sequence | the answer cannot be a gap |
+//! | after another one has found the quota full | its predecessor will not come. The client withholds it while the quota is full |
 //!
 //! The first two rows are guesses, and each append has only two. So its body is ordered at most three times.
 
@@ -21,6 +22,8 @@ pub(super) struct Lane {
     /// The name's next sequence is at least this.
     next: u64,
     is_fenced: bool,
+    /// Whether the newest answer was that the quota is full.
+    is_quota_full: bool,
     /// By first sequence and arrival.
     waiting: BTreeMap<Key, Arc<Notify>>,
     /// By the sequence that follows, and the start of the try.
@@ -94,6 +97,7 @@ impl Lane {
         if self.is_fenced {
             Step::Fenced
         } else if sequence <= self.next
+            || self.is_quota_full
             || ticket.tries < GUESSES_MAX && predecessors.next().is_some()
         {
             Step::Send
@@ -134,6 +138,12 @@ impl Lane {
 
     pub fn on_next(&mut self, next: u64) {
         self.next = self.next.max(next);
+        self.is_quota_full = false;
+        self.wake_lowest();
+    }
+
+    pub fn on_quota_full(&mut self) {
+        self.is_quota_full = true;
         self.wake_lowest();
     }
 

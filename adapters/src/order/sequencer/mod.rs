@@ -202,6 +202,7 @@ impl Pending<'_> {
                 | ProducerError::Reused { next },
             ) => lane.on_next(*next),
             Err(ProducerError::Fenced) => lane.on_fenced(),
+            Err(ProducerError::Quota) => lane.on_quota_full(),
             Err(_) => {}
         });
     }

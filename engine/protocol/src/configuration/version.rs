@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// The newest protocol version that this program speaks. It speaks all earlier ones, too.
-pub const PROTOCOL_VERSION: u32 = 4;
+pub const PROTOCOL_VERSION: u32 = 5;
 /// The version of a cluster whose definition names none.
 pub const FIRST_VERSION: u32 = 1;
 /// From this version on, a bundle may name the least time at which it runs, and admins may set the
@@ -106,6 +106,10 @@ rules! {
     DelayedAcks = 4,
     /// Followers may get the transactions of a large ABCI block before the next block, so that may be large, too.
     AbciDeliveries = 4,
+    /// Learners execute cluster requests, whose signed changes consist of several edits.
+    ClusterRequests = 5,
+    /// Learners agree on the usage of each client, and refuse its operations at its quota.
+    Quotas = 5,
 }
 
 /// An epoch needs a newer program.

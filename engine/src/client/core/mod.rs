@@ -35,6 +35,7 @@ mod retries;
 mod sending;
 mod sessionless;
 mod tentative;
+mod withdrawing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -129,6 +130,8 @@ pub struct ClientCore {
     fresh: VecDeque<u32>,
     /// Requests to close sessions, for the next flush.
     closing: Vec<Request<'static>>,
+    /// When it last closed sessions because the quota is full.
+    withdrawn_at: Time,
     claims: DueClaims,
     unresolved: usize,
     /// The earliest time at which a call is due or reaches its deadline.
@@ -209,6 +212,7 @@ impl ClientCore {
             last: (SessionId::NONE, 0),
             fresh: VecDeque::new(),
             closing: Vec::new(),
+            withdrawn_at: Time(0),
             claims: DueClaims::default(),
             unresolved: 0,
             sweep_at: None,

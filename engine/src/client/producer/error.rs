@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::client::pool::PoolError;
+use crate::client::pool::{PoolError, QUOTA_FULL, Unappended};
 use crate::client::service::{CallError, SessionError};
 use crate::client::{OpenError, Rejection};
 use crate::execution::producers::wire::Refusal;
@@ -60,6 +60,10 @@ pub enum ProducerError {
     /// The request did not reach the cluster in time. It is safe to try again.
     #[error(transparent)]
     Unavailable(PoolError),
+    /// The client's quota is full. Open the name again once it has room, and continue at the next
+    /// sequence.
+    #[error("{QUOTA_FULL}")]
+    Quota,
 }
 
 impl ProducerError {
@@ -71,7 +75,15 @@ impl ProducerError {
             Refusal::Reused { next } => ProducerError::Reused { next },
             Refusal::TooManyNames => ProducerError::TooManyNames,
             Refusal::Forbidden => ProducerError::Forbidden,
+            Refusal::Quota => ProducerError::Quota,
             Refusal::Malformed => ProducerError::BadName,
+        }
+    }
+
+    pub(super) fn of_unappended(error: Unappended) -> ProducerError {
+        match error {
+            Unappended::Quota => ProducerError::Quota,
+            Unappended::Pool(error) => ProducerError::of_call(error),
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::task::coop::unconstrained;
 pub use self::error::ProducerError;
 use self::names::{Names, Opened};
 use super::cursor::Cursor;
-use super::facade::{Client, Session};
+use super::facade::{Client, Quota, Session};
 use super::fates::AwaitedFate;
 use super::pipeline::{Fate, REFUSED_SESSIONS_MAX};
 use super::pipelines::{End, PipelineHandle};
@@ -44,6 +44,7 @@ pub struct Producer {
     pipeline: PipelineHandle,
     /// Callers get it in the order of their arrival, and keep it while they wait for capacity.
     turn: Mutex<()>,
+    quota: Quota,
     operation_bytes_max: usize,
     /// Names the cluster for the cursors of all operations.
     any_cursor: Cursor,
@@ -95,6 +96,7 @@ impl Client {
         Ok(Producer {
             pipeline: pipeline.ok_or(ProducerError::Unknown)?,
             turn: Mutex::new(()),
+            quota: self.quota.clone(),
             operation_bytes_max: bytes_max.saturating_sub(BatchHead::MEMBER_BYTES),
             any_cursor,
         })
@@ -139,6 +141,9 @@ impl Producer {
             // Otherwise tokio could suspend the task before this call has its place in line.
             Err(_) => unconstrained(self.turn.lock()).await,
         };
+        if self.quota.withholds().await {
+            self.pipeline.end_at_quota();
+        }
         let reserved = self.pipeline.reserve(operation.len()).await;
         match self.pipeline.push(operation, reserved) {
             Ok(fate) => Ok(Delivery {

@@ -106,7 +106,20 @@ impl<'a> Names<'a> {
             "the caller has counted the operations"
         );
         self.check(head.name).await?;
-        match answer(&self.call(head.encode_call(operations)).await?.reply)? {
+        let call = head.encode_call(operations);
+        let committed = match self.sessions {
+            Sessions::Pool(pool) => {
+                let ended = pool.request_to_append(&[], CallKind::Admin, &call).await;
+                ended.map_err(ProducerError::of_unappended)?
+            }
+            Sessions::One(_) => self.call(call).await?,
+        };
+        let answered = answer(&committed.reply);
+        if answered == Err(ProducerError::Quota) {
+            // The learners' report withdraws the other appends in flight, and withholds later ones.
+            self.client.quota.ask().await;
+        }
+        match answered? {
             ProducerAnswer::Appended {
                 first,
                 next,

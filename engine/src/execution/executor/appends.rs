@@ -52,6 +52,12 @@ impl<S: StateMachine> Executor<S> {
             self.close(context.client, request, context.decree);
             return false;
         }
+        if self.exceeds_quota(context, request, append) {
+            // Clients of all releases take a closed session as proof that the append never runs.
+            self.charge_members(context.client, append);
+            self.close(context.client, request, context.decree);
+            return false;
+        }
         if !self.admit(context, request, Fingerprint::of(request.operation)) {
             return false;
         }
@@ -61,8 +67,13 @@ impl<S: StateMachine> Executor<S> {
             Guard::Name(head) => self.use_sequence(context, head, append),
         };
         match &objection {
-            Some(answer) => self.answer_admitted(context, answer),
+            Some(answer) => {
+                self.charge_objected(context.client, request, append, answer);
+                self.answer_admitted(context, answer);
+            }
             None => {
+                self.charges
+                    .add_appended(context.client, append.operations());
                 self.operations += u64::from(append.count());
                 self.recent
                     .tally
@@ -170,6 +181,7 @@ impl<S: StateMachine> Executor<S> {
         head: &NamedAppend<'_>,
         append: &OrderedAppend<'_>,
     ) -> Option<Vec<u8>> {
+        let is_full = self.is_quota_full(context.client);
         let producers = &mut self.transactions.producers;
         let receipt = Receipt {
             sequence: head.sequence,
@@ -182,6 +194,13 @@ impl<S: StateMachine> Executor<S> {
             Some(ProducerAnswer::Refused(Refusal::Forbidden))
         } else {
             producers.objection(context.client, head, &receipt)
+        };
+        // Waiting for the missing operations would not help, so the quota also replaces a gap.
+        let objection = match objection {
+            None | Some(ProducerAnswer::Refused(Refusal::Gap { .. })) if is_full => {
+                Some(ProducerAnswer::Refused(Refusal::Quota))
+            }
+            other => other,
         };
         let Some(objection) = objection else {
             producers.add(context.client, head, receipt);

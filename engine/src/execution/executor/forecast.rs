@@ -40,14 +40,21 @@ impl Forecast {
 
 impl<S: StateMachine> Executor<S> {
     /// Whether each call of the decree after the chain will be executed. If so, the forecast
-    /// includes them.
+    /// includes them. `chain_bytes` is the length of the chain's bodies.
     pub(super) fn will_execute_all(
         &mut self,
         decree: Decree,
         time: Timestamp,
         batch: &Batch,
+        chain_bytes: usize,
     ) -> bool {
         let clients = self.registry.clients();
+        // No operation counts more than twice its length in a body.
+        let counted_max = 2 * chain_bytes as u64;
+        let has_room = |client| {
+            self.quota_room(client)
+                .is_none_or(|room| room > counted_max)
+        };
         let will = !self.forecast.is_invalid
             && self.duplicates == Duplicates::Suppressed
             && self.sessions.expired(decree).is_none()
@@ -55,6 +62,7 @@ impl<S: StateMachine> Executor<S> {
             && batch
                 .bundles()
                 .all(|bundle| !clients.is_read_only(bundle.client) && bundle.may_run_at(time))
+            && batch.bundles().all(|bundle| has_room(bundle.client))
             && calls_of(batch, self.version).all(|call| {
                 let context = self.context(call.client, &call.request, decree, time);
                 self.will_execute(&context, &call)

@@ -11,6 +11,7 @@ use crate::execution::registry::Registry;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
+use crate::execution::table_frame::TableFrame;
 use crate::message::Snapshot;
 use crate::types::{Decree, Digest, Timestamp};
 
@@ -29,6 +30,8 @@ impl<S: StateMachine> Executor<S> {
     pub(super) fn tables_image(&self) -> TransactionImage {
         let mut image = self.transactions.image();
         image.retention = self.stream().retention().image();
+        let usage = self.stream().usage().image();
+        image.tables = usage.into_iter().map(TableFrame::Usage).collect();
         image
     }
 
@@ -82,6 +85,7 @@ impl<S: StateMachine> Executor<S> {
         self.transactions = image.finish()?;
         self.sessions = sessions;
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
+        *self.recent.shared().usage() = std::mem::take(&mut self.transactions.loaded_usage);
         self.registry.install(registry);
         self.publish_readings();
         self.continue_after(decree, results);
@@ -114,6 +118,8 @@ impl<S: StateMachine> Executor<S> {
     pub(crate) fn succeed(&mut self, mut old: Executor<S>) {
         let retention = std::mem::take(&mut *old.stream().retention());
         old.transactions.loaded_retention = retention;
+        let usage = std::mem::take(&mut *old.stream().usage());
+        old.transactions.loaded_usage = usage;
         self.machine = old.machine;
         self.machine.enter_version(self.version);
         self.machine.enter_epoch(self.registry.configuration());
@@ -149,6 +155,13 @@ impl<S: StateMachine> Executor<S> {
                 .retention()
                 .inherit_setting(&tables.loaded_retention);
             tables.producers.drop_receipts();
+            tables.loaded_usage.forget_usage();
+        }
+        if Rule::Quotas.holds_in(self.version) {
+            tables
+                .loaded_usage
+                .drop_quotas_of_unlisted(self.registry.clients());
+            *self.stream().usage() = tables.loaded_usage;
         }
         tables.producers.fence_all(&self.scope);
         self.transactions.producers = tables.producers;

@@ -23,7 +23,7 @@
 //! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large
 //! operation. A decree may be executed before it is decided: see `tentative.rs`. `queries.rs`
 //! answers questions that are not ordered, and `lookups.rs` retries. `external.rs` passes whole
-//! decrees to state machines in other processes.
+//! decrees to state machines in other processes. `quotas.rs` counts what each client uses.
 //!
 //! *Bounds.*
 //! - If a reply is longer than `reply_bytes_max`, the client gets `ExecutedReplyGone` instead, now
@@ -46,6 +46,7 @@ mod metering;
 mod ordered_append;
 mod parts;
 mod queries;
+mod quotas;
 mod read_back;
 mod reply_budget;
 mod requests;
@@ -82,6 +83,7 @@ use crate::execution::session::SessionTable;
 use crate::execution::snapshot::Image;
 use crate::execution::snapshot::resting::OrderedSince;
 use crate::execution::state_machine::{StateMachine, StateTrouble};
+use crate::execution::usage::Charges;
 use crate::machine::{Input, Question, Replies};
 use crate::message::EpochDecision;
 use crate::message::batch::Batch;
@@ -161,6 +163,7 @@ pub struct Executor<S: StateMachine> {
     forecast: Forecast,
     meter: Meter,
     recent: RecentDecrees,
+    charges: Charges,
     /// These four buffers are reused.
     replies: Replies,
     found: Replies,
@@ -220,6 +223,7 @@ impl<S: StateMachine> Executor<S> {
             forecast: Forecast::default(),
             meter: Meter::default(),
             recent,
+            charges: Charges::default(),
             replies: Replies::default(),
             found: Replies::default(),
             reply: Vec::new(),
@@ -277,6 +281,10 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.begin(decree);
         self.budget.begin();
         self.recent.tally = Tally::default();
+        self.charges.clear();
+        if Rule::Quotas.holds_in(self.version) {
+            self.stream().usage().begin_replicating();
+        }
         let time = time_after(self.time, batch);
         if !self.transactions.is_empty() {
             self.transactions.expire(time);
@@ -302,6 +310,7 @@ impl<S: StateMachine> Executor<S> {
         if Rule::AgreedRetention.holds_in(self.version) {
             let weight = self.recent.weight(batch, length);
             self.stream().retention().on_decree(decree, time, weight);
+            self.count_usage(decree);
             self.meter_decree(decree, batch);
         }
         self.recent.changed.add_those_of(&mut self.machine);

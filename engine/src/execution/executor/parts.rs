@@ -52,6 +52,8 @@ impl<S: StateMachine> Executor<S> {
         let Some(part) = part.filter(|_| is_new) else {
             return;
         };
+        // Each part takes space in the order, even if its operation is never finished.
+        self.charges.add_appended(context.client, &[part.bytes]);
         let Some(operation) = self.transactions.add(context, &part) else {
             return self.answer_deferred(&own.invocations);
         };

@@ -5,6 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use twostep_protocol::__private::Rule;
 
 use super::Executor;
+use crate::execution::cluster_request::ClusterRequest;
+use crate::execution::management;
 use crate::execution::producers::PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::retention::wire::RetentionRequest;
@@ -47,6 +49,13 @@ impl<S: StateMachine> Executor<S> {
             let table = self.recent.shared().retention();
             table
                 .read(client, self.registry.clients(), &request)
+                .write(self.reply_bytes_max, &mut self.reply);
+            true
+        } else if Rule::ClusterRequests.holds_in(self.version)
+            && let Some(request) = ClusterRequest::bytes_in(question)
+        {
+            let usage = self.recent.shared().usage();
+            management::read(&self.registry, &usage, client, request)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else {

@@ -7,6 +7,8 @@ use super::external::Deferred;
 use super::ordered_append::{Marked, OrderedAppend, marked_requests, take_members};
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
+use crate::execution::cluster_request::ClusterRequest;
+use crate::execution::management;
 use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::retention::wire::RetentionRequest;
@@ -61,11 +63,13 @@ impl<S: StateMachine> Executor<S> {
             let may_run = bundle.may_run_at(time);
             let has_runs =
                 may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
+            let is_full = self.is_quota_full(bundle.client);
             let mut requests = marked_requests(&bundle);
             let mut next = requests.next();
             while let Some(Marked { request, is_first }) = next {
                 let context = self.context(bundle.client, &request, decree, time);
                 if has_runs
+                    && !is_full
                     && request.kind == RequestKind::Operation
                     && self.execute_run(context, &mut next, &mut requests, &mut position)
                 {
@@ -97,7 +101,9 @@ impl<S: StateMachine> Executor<S> {
                     _ if !may_run => self.recent.skip(index),
                     // Close the session, so that the refusal stays final even if the client may
                     // write later.
-                    RequestKind::Operation | RequestKind::Part if read_only => {
+                    RequestKind::Operation | RequestKind::Part
+                        if read_only || is_full && self.is_new(bundle.client, &request) =>
+                    {
                         self.recent.skip(index);
                         self.close(bundle.client, &request, decree);
                     }
@@ -117,6 +123,11 @@ impl<S: StateMachine> Executor<S> {
                         self.operations += u64::from(is_new);
                         if !is_new {
                             self.recent.skip(index);
+                        } else if request.kind == RequestKind::Operation {
+                            self.charges
+                                .add_appended(bundle.client, &[request.operation]);
+                        } else {
+                            self.charges.add_other(bundle.client, &[request.operation]);
                         }
                     }
                     RequestKind::Part => {
@@ -183,6 +194,7 @@ impl<S: StateMachine> Executor<S> {
                     .push(client, &shortened(reply, room, &self.scope));
                 self.operations += 1;
                 self.recent.tally.add(1, &[request.operation]);
+                self.charges.add_appended(client, &[request.operation]);
                 *next = rest.next();
             }
         })
@@ -198,6 +210,9 @@ impl<S: StateMachine> Executor<S> {
             self.sessions
                 .open(client, request.seq, recent, id, sessions_max)
         };
+        if result == Ok(id) {
+            self.charges.add_other(client, &[request.operation]);
+        }
         let reply = Reply {
             session: request.session,
             seq: request.seq,
@@ -210,6 +225,9 @@ impl<S: StateMachine> Executor<S> {
     /// Closes a session. The first request and all its duplicates get the same reply.
     pub(super) fn close(&mut self, client: ClientId, request: &Request<'_>, decree: Decree) {
         let Request { session, seq, .. } = *request;
+        if self.is_new(client, request) {
+            self.charges.add_other(client, &[request.operation]);
+        }
         self.sessions.close(client, session);
         self.transactions.remove(client, session);
         let refused = self
@@ -308,6 +326,13 @@ impl<S: StateMachine> Executor<S> {
                                 )
                                 .write(bytes_max, reply);
                         }
+                        None if Rule::ClusterRequests.holds_in(self.version)
+                            && ClusterRequest::is_meant_by(operation) =>
+                        {
+                            let mut usage = self.recent.shared().usage();
+                            management::execute(&mut self.registry, &mut usage, client, operation)
+                                .write(bytes_max, reply);
+                        }
                         None => {
                             revoked = self
                                 .registry
@@ -368,6 +393,8 @@ impl<S: StateMachine> Executor<S> {
             }
             let is_revoked = |client| self.registry.clients().has_revoked(client);
             self.stream().retention().drop_revoked(is_revoked);
+            let clients = self.registry.clients();
+            self.stream().usage().drop_quotas_of_unlisted(clients);
         }
     }
 }

@@ -71,7 +71,7 @@ impl<S: StateMachine> Executor<S> {
         let time = time_after(time, batch);
         if decree != last.next()
             || self.is_chain_complete()
-            || !self.will_execute_all(decree, time, batch)
+            || !self.will_execute_all(decree, time, batch, self.chain.bytes)
         {
             return;
         }
@@ -207,6 +207,8 @@ impl<S: StateMachine> Executor<S> {
         self.operations += 1;
         if call.request.kind == RequestKind::Operation {
             self.recent.tally.add(1, &[call.request.operation]);
+            self.charges
+                .add_appended(call.client, &[call.request.operation]);
         }
     }
 

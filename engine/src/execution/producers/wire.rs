@@ -214,12 +214,21 @@ pub enum ProducerAnswer<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     Fenced,
-    Gap { next: u64 },
-    Taken { next: u64 },
-    Reused { next: u64 },
+    Gap {
+        next: u64,
+    },
+    Taken {
+        next: u64,
+    },
+    Reused {
+        next: u64,
+    },
     TooManyNames,
     Forbidden,
     Malformed,
+    /// The client's quota is full. Releases before 0.5.0 do not know this refusal, so it travels as
+    /// a detail after `Forbidden`, which they ignore.
+    Quota,
 }
 
 impl<'a> ProducerAnswer<'a> {
@@ -228,7 +237,14 @@ impl<'a> ProducerAnswer<'a> {
     pub fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
         loop {
             out.clear();
-            postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            match self {
+                ProducerAnswer::Refused(detail @ Refusal::Quota) => {
+                    let known = ProducerAnswer::Refused(Refusal::Forbidden);
+                    postcard::to_io(&(known, detail), &mut *out)
+                }
+                _ => postcard::to_io(&self, &mut *out),
+            }
+            .expect("memory takes any answer");
             match &mut self {
                 _ if out.len() <= bytes_max => return,
                 ProducerAnswer::Appended {
@@ -242,6 +258,11 @@ impl<'a> ProducerAnswer<'a> {
     }
 
     pub fn parse(bytes: &'a [u8]) -> Option<ProducerAnswer<'a>> {
-        postcard::from_bytes(bytes).ok()
+        Some(match postcard::take_from_bytes(bytes).ok()? {
+            (ProducerAnswer::Refused(known), detail) => {
+                ProducerAnswer::Refused(postcard::from_bytes(detail).unwrap_or(known))
+            }
+            (answer, _) => answer,
+        })
     }
 }

@@ -73,12 +73,17 @@ impl Marks {
         self.now.bytes += weight.counted;
         self.unmarked_waste += weight.wasted;
         if weight.counted > 0 || self.unmarked_waste >= UNMARKED_WASTE_MAX {
-            self.unmarked_waste = 0;
-            self.kept.push(self.now);
-            self.unthinned = (self.unthinned + 1) % THINS_EVERY;
-            if self.unthinned == 0 {
-                self.thin();
-            }
+            self.mark_newest();
+        }
+    }
+
+    /// Gives the newest decree its mark.
+    pub fn mark_newest(&mut self) {
+        self.unmarked_waste = 0;
+        self.kept.push(self.now);
+        self.unthinned = (self.unthinned + 1) % THINS_EVERY;
+        if self.unthinned == 0 {
+            self.thin();
         }
     }
 

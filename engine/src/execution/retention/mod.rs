@@ -98,6 +98,23 @@ impl RetentionTable {
         }
     }
 
+    /// Makes sure that this decree leaves the retention in time, even if no operation follows it.
+    pub fn let_expire(&mut self, decree: u64) {
+        let marks = &mut self.head.marks;
+        if marks.kept.last().unwrap_or(&marks.expired).decree < decree {
+            marks.mark_newest();
+        }
+    }
+
+    /// The last decree that is beyond the retention, even if consumers still hold it. 0 if none is.
+    pub fn last_outside(&self) -> u64 {
+        let marks = &self.head.marks;
+        let beyond = self
+            .setting()
+            .and_then(|it| marks.beyond(it.retention).last());
+        beyond.unwrap_or(&marks.expired).decree
+    }
+
     /// Whether journals may still hold expired decrees. They keep all after the second newest snapshot.
     pub fn wants_snapshot(&self) -> bool {
         self.head.marks.expired.decree > self.head.freeing_images[0]

@@ -145,22 +145,38 @@ impl Signable for RetentionChange {
 impl RetentionChange {
     /// `scope` is the one that all epochs share.
     pub fn sign(self, scope: &Scope, admin: &Identity) -> AdminSignature {
+        AdminSignature::new(self, scope, admin)
+    }
+
+    /// Whether enough admins of this epoch have signed it.
+    pub fn is_signed(self, signatures: &[AdminSignature], now: &Configuration) -> bool {
+        AdminSignature::suffice(signatures, &self, now)
+    }
+}
+
+impl AdminSignature {
+    /// `scope` is the one that all epochs share.
+    pub fn new(change: impl Signable, scope: &Scope, admin: &Identity) -> AdminSignature {
         let client = admin.public().client_id();
-        let signed = admin.signing().sign(scope, Party::Client(client), self);
+        let signed = admin.signing().sign(scope, Party::Client(client), change);
         AdminSignature {
             admin: client.0,
             signature: signed.signed().signature.0.to_vec(),
         }
     }
 
-    /// Whether enough admins of this epoch have signed it.
-    pub fn is_signed(self, signatures: &[AdminSignature], now: &Configuration) -> bool {
+    /// Whether enough admins of this epoch have signed the change.
+    pub(crate) fn suffice(
+        signatures: &[AdminSignature],
+        change: &(impl Signable + Clone),
+        now: &Configuration,
+    ) -> bool {
         let scope = now.shared_scope();
         let verified = |one: &AdminSignature| {
             let admin = ClientId(one.admin);
             let signed = Signed {
                 signer: Party::Client(admin),
-                content: self,
+                content: change.clone(),
                 signature: Signature(one.signature[..].try_into().ok()?),
             };
             let is_valid = signed.check(&scope, &now.admins().get(admin)?.sign).is_ok();

@@ -89,6 +89,9 @@ impl Host {
         let lacks_state = diverged == Some(configuration.base());
         let consumers =
             (roles.learner && diverged.is_none()).then(|| self.outbox.order.consumers().counters());
+        let usage = consumers
+            .as_ref()
+            .map(|_| self.outbox.order.usage().counters());
         Ok(NodeStatus {
             node: who.node.0,
             cluster: configuration.cluster().to_string(),
@@ -186,6 +189,7 @@ impl Host {
                 )
                 .chain(links.lanes)
                 .chain(consumers.into_iter().flatten())
+                .chain(usage.into_iter().flatten())
                 .collect(),
             durability: if figures.is_some() { "sync" } else { "memory" }.to_owned(),
             state: who.state.to_string(),

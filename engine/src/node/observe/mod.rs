@@ -21,6 +21,7 @@ pub mod status;
 pub(crate) mod storage;
 pub mod testing;
 pub mod timeline;
+pub(crate) mod usage;
 pub(crate) mod verdict;
 pub(crate) mod vote_ahead;
 pub(crate) mod watchdog;

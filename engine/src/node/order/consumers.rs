@@ -1,13 +1,23 @@
-//! The named consumers, as this learner sees them.
+//! The named consumers and the usage of clients, as this learner sees them.
 
 use std::time::UNIX_EPOCH;
 
 use super::shared::KeptOrder;
 use crate::execution::retention::wire::ConsumerId;
 use crate::node::observe::consumers::ConsumersStatus;
+use crate::node::observe::usage::UsageStatus;
 use crate::platform::wall_clock;
+use crate::types::ClientId;
 
 impl KeptOrder {
+    pub fn usage(&self) -> UsageStatus {
+        let table = self.recent.usage();
+        let all = Vec::from_iter(table.usages_after(ClientId([0; 16])));
+        let is_agreed = table.is_replicated();
+        drop(table);
+        UsageStatus::new(all, is_agreed)
+    }
+
     pub fn consumers(&self) -> ConsumersStatus {
         let floor = self.holdings().floor;
         let table = self.recent.retention();

@@ -18,6 +18,7 @@ use crate::types::{Decree, Digest};
 
 mod bundles;
 mod pipelines;
+mod quotas;
 mod reads;
 mod retries;
 mod tentative;

@@ -6,7 +6,7 @@ use crate::execution::null::Null;
 use crate::execution::state_machine::{Invocation, Unsupported};
 
 /// Replies with the number of operations in the decree, and reports a fixed digest.
-struct External(Digest);
+pub(super) struct External(pub Digest);
 
 impl StateMachine for External {
     fn execute(&mut self, _: &Context, _: &[u8], _: &mut Vec<u8>) {

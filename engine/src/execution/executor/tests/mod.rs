@@ -5,6 +5,7 @@ mod appends;
 mod external;
 mod parts;
 mod producers;
+mod quotas;
 mod replies;
 mod runs;
 mod stream;

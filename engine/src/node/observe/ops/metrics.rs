@@ -7,6 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use crate::execution::usage::ClientUsage;
 use crate::node::observe::chain_progress::ChainProgress;
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::gateway_links::{UNLINKED, unlinked_gateways};
@@ -16,8 +17,10 @@ use crate::node::observe::safe_to_stop::why_unsafe_to_stop;
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
+use crate::node::observe::usage::UsageStatus;
 use crate::node::observe::vote_ahead::VoteAhead;
 use crate::node::observe::watchdog::{STALLED, Work};
+use crate::types::ClientId;
 
 /// Type, name, help text, and value. The library appends `_total` to counters.
 type Metric<T> = (
@@ -135,6 +138,19 @@ const OF_CONSUMER: &[Metric<NamedConsumer>] = &[
 ];
 
 #[rustfmt::skip]
+const OF_USAGE: &[Metric<UsageStatus>] = &[
+    (Gauge, "clients_near_quota", "Clients that have used at least 90 % of their quota.", |u| count(u.near_quota)),
+    (Gauge, "clients_at_quota", "Clients whose appends are refused because their quota is full.", |u| count(u.at_quota)),
+];
+
+#[rustfmt::skip]
+const OF_CLIENT: &[Metric<ClientUsage>] = &[
+    (Gauge, "client_appended_bytes", "Bytes that a client has appended within the retention.", |c| count(c.appended_bytes)),
+    (Gauge, "client_other_bytes", "Bytes of a client's ordered requests that appended nothing, within the retention.", |c| count(c.other_bytes)),
+    (Gauge, "client_quota_bytes", "A client's quota, if it has one.", |c| count(c.quota_bytes?)),
+];
+
+#[rustfmt::skip]
 const OF_ROLE: &[Metric<QuorumStatus>] = &[
     (Gauge, "member_nodes", "Nodes with a role.", |role| Some(role.members as f64)),
     (Gauge, "serving_nodes", "Participating nodes with a role.", |role| Some(role.serving as f64)),
@@ -218,6 +234,16 @@ impl Collector for Scrape {
             for &(kind, name, help, value) in OF_CONSUMER {
                 let values = consumers.named.iter().map(|one| (&one.id, value(one)));
                 out.family(kind, [name, "consumer", help], values)?;
+            }
+        }
+        if let Some(usage) = UsageStatus::of(status) {
+            out.table(OF_USAGE, &usage)?;
+            for &(kind, name, help, value) in OF_CLIENT {
+                let values = usage
+                    .named
+                    .iter()
+                    .map(|one| (ClientId(one.client), value(one)));
+                out.family(kind, [name, "client", help], values)?;
             }
         }
         out.progress(status)?;

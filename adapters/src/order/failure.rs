@@ -1,10 +1,12 @@
-//! The errors of named producers, as HTTP clients get them.
+//! The errors of appends and of named producers, as HTTP clients get them.
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use twostep_engine::{AppendError, ProducerError};
+use twostep_engine::{AppendError, BatchError, ProducerError};
 
-use crate::order::problem::Problem;
+use super::problem::Problem;
+
+const QUOTA: &str = "quota";
 
 /// A problem, and the fields that tell a program how to continue.
 pub(super) struct Failure {
@@ -21,6 +23,23 @@ impl Failure {
             problem: Problem(StatusCode::NOT_FOUND, why.to_owned()),
             reason: Some("absent"),
             next: None,
+        }
+    }
+
+    /// For a single append, too.
+    pub fn of_batch(error: BatchError) -> Failure {
+        Failure {
+            reason: (error == BatchError::Quota).then_some(QUOTA),
+            problem: error.into(),
+            next: None,
+        }
+    }
+
+    /// See [`Problem::of_append`].
+    pub fn of_keyed_append(self, headers: &HeaderMap) -> Failure {
+        Failure {
+            problem: self.problem.of_append(headers),
+            ..self
         }
     }
 
@@ -61,6 +80,7 @@ impl From<ProducerError> for Failure {
             ProducerError::BadName => (StatusCode::BAD_REQUEST, None, None),
             ProducerError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None, None),
             ProducerError::Forbidden => (StatusCode::FORBIDDEN, None, None),
+            ProducerError::Quota => (StatusCode::FORBIDDEN, Some(QUOTA), None),
             ProducerError::Unsupported => (StatusCode::NOT_IMPLEMENTED, None, None),
             ProducerError::Unavailable(error) => {
                 return Problem::from(AppendError::Pool(error)).into();

@@ -1,0 +1,152 @@
+//! The requests about the cluster itself from protocol version 5 on, and their answers.
+//!
+//! ```text
+//! request    TAG | ClusterRequest      a request of kind `Admin`, in postcard's format
+//! question   MARK | request            a read without an order
+//! ```
+//!
+//! Followers and proofs of all releases ignore the kind `Admin`, and could not read a new kind.
+//!
+//! The position of a variant is its number on the wire. So a new request, edit, answer or refusal is
+//! a new variant at the end. If it comes with a later protocol version, learners must answer it with
+//! `Malformed` before that version, as programs that cannot parse it do.
+
+use serde::{Deserialize, Serialize};
+use twostep_crypto::{Context, Signable};
+
+use super::retention::setting::AdminSignature;
+use super::usage::ClientUsage;
+use crate::clients::ClientEntry;
+
+/// No earlier request of the kind `Admin` begins with this byte.
+const TAG: u8 = b'c';
+/// A question that begins with these bytes is not for the state machine.
+const MARK: &[u8] = b"\0twostep/cluster\0";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterRequest {
+    /// Only an admin may send it.
+    Change {
+        change: ClusterChange,
+        signatures: Vec<AdminSignature>,
+    },
+    /// A read about the sender. Busy learners would not agree on a number.
+    IsQuotaFull,
+    /// A read of some clients above this one, for admins. The answer is empty only if there are none.
+    ListUsage { after: [u8; 16] },
+}
+
+/// What admins sign. Learners make all edits, in this order, or none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterChange {
+    /// One more than the changes of the clients and the nodes so far.
+    pub number: u64,
+    pub edits: Vec<Edit>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Edit {
+    /// Adds a client, or gives it other rights. `entry` is an encoded [`ClientEntry`].
+    SetClient { entry: Vec<u8>, reads_order: bool },
+    /// Sets or removes the quota of a listed client.
+    SetQuota {
+        client: [u8; 16],
+        bytes: Option<u64>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterAnswer {
+    Refused(ClusterRefusal),
+    Done,
+    IsQuotaFull(bool),
+    Usage(Vec<ClientUsage>),
+}
+
+/// Why a request has changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterRefusal {
+    /// This protocol version has no such request.
+    Malformed,
+    NotAdmin,
+    TooFewSignatures,
+    /// Another change came first.
+    Number {
+        next: u64,
+    },
+    /// The list has room for this many clients.
+    Full {
+        max: u64,
+    },
+    UnknownClient,
+    /// The client is a learner of an ABCI chain, and must be able to order its blocks.
+    Learner,
+}
+
+impl Edit {
+    pub fn set_client(entry: &ClientEntry, reads_order: bool) -> Edit {
+        let mut bytes = Vec::new();
+        entry.write(&mut bytes);
+        Edit::SetClient {
+            entry: bytes,
+            reads_order,
+        }
+    }
+}
+
+impl Signable for ClusterChange {
+    const CONTEXT: Context = Context::Change;
+
+    fn write_signable(&self, out: &mut Vec<u8>) {
+        // No earlier change of the clients has the number 0, and the retention has another tag.
+        out.extend_from_slice(&0_u64.to_le_bytes());
+        out.push(TAG);
+        postcard::to_io(self, out).expect("memory takes any change");
+    }
+}
+
+impl ClusterRequest {
+    pub fn to_bytes(&self) -> Vec<u8> {
+        postcard::to_extend(self, vec![TAG]).expect("memory takes any request")
+    }
+
+    pub fn to_question(&self) -> Vec<u8> {
+        [MARK, &self.to_bytes()].concat()
+    }
+
+    /// Whether these bytes are meant as such a request, even if they are malformed.
+    pub fn is_meant_by(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&TAG)
+    }
+
+    /// The request within a question. None if the question is for somebody else.
+    pub(crate) fn bytes_in(question: &[u8]) -> Option<&[u8]> {
+        question.strip_prefix(MARK)
+    }
+
+    pub fn parse(bytes: &[u8]) -> Option<ClusterRequest> {
+        let (request, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[TAG])?).ok()?;
+        rest.is_empty().then_some(request)
+    }
+}
+
+impl ClusterAnswer {
+    /// Replaces the content of `out`. Leaves out the last clients of a list that exceeds `bytes_max`.
+    pub(crate) fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
+        loop {
+            out.clear();
+            postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            match &mut self {
+                ClusterAnswer::Usage(all) if out.len() > bytes_max && all.len() > 1 => {
+                    all.truncate(all.len() / 2);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    /// Ignores further bytes, so that a later version can add to an answer.
+    pub fn parse(bytes: &[u8]) -> Option<ClusterAnswer> {
+        postcard::from_bytes(bytes).ok()
+    }
+}
