@@ -14,12 +14,16 @@ use super::gathering::Gathering;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::pipelines::{NewPipeline, Pipelines};
+use super::quota_watch::{QuotaQuestion, QuotaWatch};
+use super::throttling::ThrottleNotices;
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
 };
+use crate::execution::producers::wire::Refusal;
 use crate::message::admin::ChangeRefused;
 use crate::message::{Message, WireError};
+use crate::order::messages::THROTTLED;
 use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time, earlier};
 
 /// The options of a [`Client`](super::Client).
@@ -194,6 +198,7 @@ pub(super) enum Command {
     Read(Read),
     AskAboutOrder(OrderQuestion),
     Hold(Hold),
+    AskQuota(QuotaQuestion),
     /// Asks for the proposers and learners without a link, with the reasons.
     MissingLinks(oneshot::Sender<Vec<(NodeId, String)>>, OwnedSemaphorePermit),
     Produce(Box<NewPipeline>),
@@ -244,6 +249,8 @@ pub(super) fn serve(
     report: Report,
     clusters: watch::Sender<Cluster>,
     gathering: Arc<Gathering>,
+    quota: QuotaWatch,
+    throttle_notices: Arc<ThrottleNotices>,
 ) {
     // A place for each call under way and each held question, one Close per session, and the Stop at the end.
     let commands_max =
@@ -267,6 +274,8 @@ pub(super) fn serve(
         order_questions: OrderQuestions::default(),
         pending: Pending::default(),
         pipelines: Pipelines::new(client.waker()),
+        quota,
+        throttle_notices,
         clusters,
         stopped: false,
     };
@@ -288,6 +297,8 @@ struct ClientService {
     order_questions: OrderQuestions,
     pending: Pending,
     pipelines: Pipelines,
+    quota: QuotaWatch,
+    throttle_notices: Arc<ThrottleNotices>,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
 }
@@ -309,19 +320,29 @@ impl Application for ClientService {
     }
 
     fn done(&mut self, _: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
-        if !self
-            .pipelines
-            .tell(token, |pipeline| pipeline.on_done(token, outcome))
-        {
+        let is_told = self.pipelines.tell(token, |pipeline| {
+            pipeline.on_done(token, outcome);
+            if pipeline.refusal() == Some(Refusal::Quota) {
+                self.quota.on_refused();
+            }
+        });
+        if !is_told {
             self.pending.done(session, token, outcome);
         }
     }
 
     fn answered(&mut self, _: Time, token: u64, outcome: ReadOutcome<'_>) {
-        self.pending.answered(token, outcome);
+        if token == QuotaWatch::TOKEN {
+            self.quota.on_answer(outcome);
+        } else {
+            self.pending.answered(token, outcome);
+        }
     }
 
     fn order_answered(&mut self, node: NodeId, answer: &[u8]) {
+        if answer == THROTTLED {
+            return self.throttle_notices.add(node);
+        }
         self.order_questions.on_answer(node, answer);
     }
 
@@ -331,6 +352,9 @@ impl Application for ClientService {
         self.gathering.end();
         while let Some(command) = self.commands.receive() {
             self.take(client, command);
+        }
+        if self.quota.turn(client.core, client.now) {
+            self.pipelines.on_quota_full();
         }
         self.begin_reads(client.core, client.now);
         let sessions: Vec<SessionHandle> = self.waiting.keys().copied().collect();
@@ -348,7 +372,10 @@ impl Application for ClientService {
             self.gathering.begin();
         }
         let connecting = self.connecting.as_ref().map(|(_, _, until)| *until);
-        earlier(connecting, self.pipelines.deadline())
+        earlier(
+            earlier(connecting, self.quota.deadline()),
+            self.pipelines.deadline(),
+        )
     }
 
     fn stopping(&self) -> bool {
@@ -387,6 +414,7 @@ impl ClientService {
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
+            Command::AskQuota(question) => self.quota.ask(question),
             Command::MissingLinks(answer, _permit) => drop(answer.send(client.unreachable())),
             Command::Produce(new) => self.pipelines.start(*new),
             Command::Open { answer, .. } if answer.is_closed() => {}

@@ -38,7 +38,7 @@ impl BatchHead {
         head.filter(|_| rest.is_empty())
     }
 
-    fn take(bytes: &mut &[u8]) -> Option<BatchHead> {
+    pub(super) fn take(bytes: &mut &[u8]) -> Option<BatchHead> {
         let kind = *bytes
             .split_off_first()
             .filter(|kind| matches!(**kind, WITHOUT_KEY | WITH_KEY))?;

@@ -6,10 +6,18 @@
 //!                                       | 1 | the next decree that it keeps u64
 //!                                       | 2                                         withheld
 //!                                       | 3                                         busy
+//! throttled TAG | 0 u64 | 0 u64 | 4                  a leader sends it unasked; release 0.4.0 ignores it
 //! ```
 
 /// No message of the protocol begins with it.
 pub(crate) const TAG: u8 = 0x7e;
+/// Tells a client that the gate slows it.
+pub(crate) const THROTTLED: [u8; 18] = {
+    let mut notice = [0; 18];
+    notice[0] = TAG;
+    notice[17] = 4;
+    notice
+};
 /// The most bytes of one answer.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 /// The most decrees of one answer.

@@ -13,7 +13,7 @@ use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
 use crate::message::part::{AppendFate, AppendReply};
-use crate::types::Decree;
+use crate::types::{ClientId, Decree};
 
 impl<S: StateMachine> Executor<S> {
     pub(super) fn execute_append<'a>(
@@ -52,6 +52,12 @@ impl<S: StateMachine> Executor<S> {
             self.close(context.client, request, context.decree);
             return false;
         }
+        if self.exceeds_quota(context, request, append) {
+            // Clients of all releases take a closed session as proof that the append never runs.
+            self.charge_members(context.client, append);
+            self.close(context.client, request, context.decree);
+            return false;
+        }
         if !self.admit(context, request, Fingerprint::of(request.operation)) {
             return false;
         }
@@ -61,8 +67,13 @@ impl<S: StateMachine> Executor<S> {
             Guard::Name(head) => self.use_sequence(context, head, append),
         };
         match &objection {
-            Some(answer) => self.answer_admitted(context, answer),
+            Some(answer) => {
+                self.charge_objected(context.client, request, append, answer);
+                self.answer_admitted(context, answer);
+            }
             None => {
+                self.charges
+                    .add_appended(context.client, append.operations());
                 self.operations += u64::from(append.count());
                 self.recent
                     .tally
@@ -134,9 +145,9 @@ impl<S: StateMachine> Executor<S> {
         key: Key,
         append: &OrderedAppend<'_>,
     ) -> Option<Vec<u8>> {
-        let keys = &mut self.transactions.keys;
         let operation = append.checksum();
-        let Some(first) = keys.get(context.client, &key) else {
+        let repeat = self.answer_for_key(context.client, &key, operation);
+        if repeat.is_none() {
             let entry = Entry {
                 key,
                 operation,
@@ -145,9 +156,20 @@ impl<S: StateMachine> Executor<S> {
                 time: context.time.0,
                 reply: None,
             };
+            let keys = &mut self.transactions.keys;
             keys.add(context.client, entry, self.key_limits, self.version);
-            return None;
-        };
+        }
+        repeat
+    }
+
+    /// The answer to an append with this key and checksum. None if the key is unknown.
+    pub(super) fn answer_for_key(
+        &self,
+        client: ClientId,
+        key: &Key,
+        operation: u128,
+    ) -> Option<Vec<u8>> {
+        let first = self.transactions.keys.get(client, key)?;
         let is_same = first.operation == operation;
         let reply = AppendReply {
             fate: if is_same {
@@ -170,6 +192,7 @@ impl<S: StateMachine> Executor<S> {
         head: &NamedAppend<'_>,
         append: &OrderedAppend<'_>,
     ) -> Option<Vec<u8>> {
+        let is_full = self.is_quota_full(context.client);
         let producers = &mut self.transactions.producers;
         let receipt = Receipt {
             sequence: head.sequence,
@@ -182,6 +205,13 @@ impl<S: StateMachine> Executor<S> {
             Some(ProducerAnswer::Refused(Refusal::Forbidden))
         } else {
             producers.objection(context.client, head, &receipt)
+        };
+        // Waiting for the missing operations would not help, so the quota also replaces a gap.
+        let objection = match objection {
+            None | Some(ProducerAnswer::Refused(Refusal::Gap { .. })) if is_full => {
+                Some(ProducerAnswer::Refused(Refusal::Quota))
+            }
+            other => other,
         };
         let Some(objection) = objection else {
             producers.add(context.client, head, receipt);

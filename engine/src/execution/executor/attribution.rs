@@ -43,7 +43,7 @@ impl<S: StateMachine> Executor<S> {
                 Some(append) => weights_of(&request, append),
                 None => (weight(request.operation), 0),
             };
-            let is_new = may_run && self.is_new(client, &request, decree);
+            let is_new = may_run && self.runs_first(client, &request, decree);
             shares.has_new_request |= is_new;
             let waste = match &append {
                 _ if !is_new => Some(Waste::Replayed),
@@ -69,11 +69,11 @@ impl<S: StateMachine> Executor<S> {
         if self.registry.clients().is_read_only(client) {
             return 0;
         }
-        u64::MAX
+        self.quota_room(client).unwrap_or(u64::MAX)
     }
 
     /// Whether this is the first execution of a request.
-    fn is_new(&self, client: ClientId, request: &Request<'_>, decree: Decree) -> bool {
+    fn runs_first(&self, client: ClientId, request: &Request<'_>, decree: Decree) -> bool {
         let Request { session, seq, .. } = *request;
         match request.kind {
             RequestKind::Open => {
@@ -83,7 +83,7 @@ impl<S: StateMachine> Executor<S> {
                 settled.is_none() && session.decree < decree && self.registry.may_open(client)
             }
             RequestKind::Close => self.sessions.is_open(client, session),
-            _ => !self.sessions.settled(client, session, seq),
+            _ => self.is_new(client, request),
         }
     }
 

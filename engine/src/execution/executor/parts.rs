@@ -54,6 +54,8 @@ impl<S: StateMachine> Executor<S> {
             return;
         };
         self.meter.untallied += weight(request.operation);
+        // Each part takes space in the order, even if its operation is never finished.
+        self.charges.add_appended(context.client, &[part.bytes]);
         let Some(operation) = self.transactions.add(context, &part) else {
             return self.answer_deferred(&own.invocations);
         };

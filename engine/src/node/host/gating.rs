@@ -14,7 +14,7 @@ use twostep_protocol::__private::{GateReadings, GateReport, Space, gate_port};
 use super::ports::Links;
 use super::replica_host::Host;
 use crate::node::order::PeerMessage;
-use crate::order::messages::TAG;
+use crate::order::messages::{TAG, THROTTLED};
 use crate::types::{NodeId, NodeSet};
 
 /// The first bytes of a notice.
@@ -79,6 +79,9 @@ impl Host {
         if let Some(report) = port.report.take() {
             let before = self.outbox.order.replace_gate_report(report.clone());
             log_changes(&before, &report);
+            for client in report.throttled {
+                links.tell_client(client, &THROTTLED);
+            }
         }
     }
 }

@@ -32,6 +32,9 @@ pub trait Links {
     /// Like [`send`](Self::send), but for a message about the order.
     fn send_about_order(&mut self, _message: PeerMessage) {}
 
+    /// Sends a message about the order to all links of a client.
+    fn tell_client(&mut self, _client: ClientId, _message: &[u8]) {}
+
     /// The clients that have a link.
     fn clients(&self) -> Vec<ClientId>;
 

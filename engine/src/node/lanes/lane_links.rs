@@ -123,7 +123,14 @@ impl Links for LaneLinks {
 
     fn send_about_order(&mut self, message: PeerMessage) {
         let to = To::Nodes(NodeSet::one(message.to));
-        self.outputs.push_about_order(self.table.lanes(to), message);
+        self.outputs
+            .push_about_order(self.table.lanes(to), to, &message.head, Some(message.rest));
+    }
+
+    fn tell_client(&mut self, client: ClientId, message: &[u8]) {
+        let to = To::Client(client);
+        self.outputs
+            .push_about_order(self.table.lanes(to), to, message, None);
     }
 
     fn clients(&self) -> Vec<ClientId> {

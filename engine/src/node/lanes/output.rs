@@ -11,7 +11,6 @@ use twostep_net::pool::Body;
 use crate::encoder::EncodedMessage;
 use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
-use crate::node::order::PeerMessage;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};
 
 /// Outputs that the order loop keeps for reuse.
@@ -219,14 +218,14 @@ impl Outputs {
         }
     }
 
-    pub fn push_about_order(&mut self, lanes: u64, message: PeerMessage) {
+    pub fn push_about_order(&mut self, lanes: u64, to: To, head: &[u8], body: Option<Body>) {
         if let Some(output) = self.current_for(lanes) {
-            output.bytes.extend(message.head);
+            output.bytes.extend(head);
             output.messages.push(Outgoing {
-                to: Route::All(To::Nodes(NodeSet::one(message.to))),
+                to: Route::All(to),
                 end: output.bytes.len(),
                 gaps_end: output.gaps.len(),
-                body: Some(message.rest),
+                body,
             });
         }
     }

@@ -102,6 +102,12 @@ impl Links for LoopLinks<'_> {
         }
     }
 
+    fn tell_client(&mut self, client: ClientId, message: &[u8]) {
+        for link in self.clients.of(client) {
+            let _: SendOutcome = self.net.send_gapped(*link, &[message], &[]);
+        }
+    }
+
     fn clients(&self) -> Vec<ClientId> {
         self.clients.clients().collect()
     }

@@ -2,9 +2,11 @@
 
 mod admin;
 mod appends;
+mod attribution;
 mod external;
 mod parts;
 mod producers;
+mod quotas;
 mod replies;
 mod runs;
 mod stream;
