@@ -10,12 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
+use crate::budget::Account;
+use crate::peer::Peer;
+
 /// Counts a 503 of a socket. It gets the route, if the head of the request has arrived.
 pub(crate) type CountRefusal = Arc<dyn Fn(Option<&'static str>) + Send + Sync>;
 
 /// Each request has its connection's exchange as an extension.
 #[derive(Clone)]
 pub(crate) struct Exchange {
+    pub peer: Arc<Peer>,
     state: Arc<Mutex<State>>,
     count_refusal: CountRefusal,
     is_drained: watch::Sender<bool>,
@@ -34,12 +38,18 @@ struct State {
 pub(crate) struct PassedOn<'a>(&'a Exchange);
 
 impl Exchange {
-    pub fn new(count_refusal: CountRefusal) -> Exchange {
+    pub fn new(peer: Arc<Peer>, count_refusal: CountRefusal) -> Exchange {
         Exchange {
+            peer,
             state: Arc::default(),
             count_refusal,
             is_drained: watch::Sender::new(true),
         }
+    }
+
+    /// For memory that stays held until the client reads.
+    pub fn account(&self) -> Account {
+        Account::of(&self.peer)
     }
 
     pub fn begin(&self, route: &'static str) {

@@ -16,16 +16,16 @@ use hyper::service::{Service as _, service_fn};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 use crate::exchange::{CountRefusal, Exchange};
 use crate::metered::{BUFFER_BYTES_MAX, Metered, refuse};
+use crate::peer::{OpenPeer, find_slot, on_accept_error};
 use crate::raw_quotes::RawQuotes;
 
 const CONNECTIONS_MAX: usize = 4096;
-/// A connection ends if it sends no whole request, or takes no bytes, for this long.
+/// A connection ends if it sends no whole request for this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Serves `routes` for ever.
@@ -84,19 +84,25 @@ async fn accept(
 ) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            // The process has no free descriptors.
-            tokio::time::sleep(Duration::from_millis(100)).await;
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                on_accept_error(&error);
+                // Connections that end free their descriptors.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let Some(slot) = find_slot(&room, "connection") else {
+            if refuse(&stream, "the gateway has too many connections") {
+                count_refusal(None);
+            }
             continue;
         };
-        let exchange = Exchange::new(Arc::clone(&count_refusal));
-        let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
-            refuse(&stream, &exchange, "the gateway has too many connections");
-            continue;
-        };
-        // A socket without these options works, too.
-        let _ = tune(&stream);
-        let socket = RawQuotes::new(Metered::new(stream, exchange.clone(), permit));
+        let (reader, writer) = stream.into_split();
+        let peer = OpenPeer::new(writer, address, slot);
+        let exchange = Exchange::new(Arc::clone(&peer.0), Arc::clone(&count_refusal));
+        let socket = RawQuotes::new(Metered::new(reader, peer, exchange.clone()));
         let (handler, mut is_closing) = (Arc::clone(&handler), is_closing.subscribe());
         tokio::spawn(async move {
             let service = service_fn(|request| {
@@ -130,12 +136,4 @@ fn close_if_large(exchange: &Exchange, mut response: Response) -> Response {
         response.headers_mut().insert(CONNECTION, close);
     }
     response
-}
-
-fn tune(stream: &TcpStream) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, PATIENCE)?;
-    let ms = u32::try_from(PATIENCE.as_millis()).unwrap_or(u32::MAX);
-    Ok(sockopt::set_tcp_user_timeout(stream, ms)?)
 }

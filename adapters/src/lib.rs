@@ -41,6 +41,8 @@ mod metered;
 pub mod objects;
 #[cfg(feature = "order")]
 pub mod order;
+#[cfg(any(feature = "order", feature = "redis"))]
+mod peer;
 #[cfg(feature = "order")]
 mod raw_quotes;
 #[cfg(feature = "redis")]

@@ -9,13 +9,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use rustix::net::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::budget::{Account, StreamAccount, USED_UP};
 use crate::exchange::Exchange;
+use crate::peer::OpenPeer;
 
 /// What a connection buffers, and so the longest head of a request. Bytes.
 pub(crate) const BUFFER_BYTES_MAX: usize = 400 << 10;
@@ -30,7 +32,7 @@ const COPIES: usize = 3;
 const LINGERS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
 pub(crate) struct Metered {
-    stream: TcpStream,
+    reader: OwnedReadHalf,
     exchange: Exchange,
     account: Account,
     unsent_slice: StreamAccount,
@@ -45,7 +47,7 @@ pub(crate) struct Metered {
     frames: Option<Frames>,
     /// Once it closes: when it stops reading, and when at the latest.
     lingers: Option<(Pin<Box<Sleep>>, Instant)>,
-    _connection: OwnedSemaphorePermit,
+    _peer: OpenPeer,
 }
 
 /// Follows the frames of a WebSocket. Its library reserves memory as soon as it knows a length.
@@ -96,11 +98,11 @@ impl Frames {
 }
 
 impl Metered {
-    pub fn new(stream: TcpStream, exchange: Exchange, connection: OwnedSemaphorePermit) -> Metered {
+    pub fn new(reader: OwnedReadHalf, peer: OpenPeer, exchange: Exchange) -> Metered {
         Metered {
-            stream,
+            reader,
+            account: exchange.account(),
             exchange,
-            account: Account::default(),
             unsent_slice: StreamAccount::default(),
             large_buffer: 0,
             unanswered: 0,
@@ -108,7 +110,21 @@ impl Metered {
             largest_write: 0,
             frames: None,
             lingers: None,
-            _connection: connection,
+            _peer: peer,
+        }
+    }
+
+    fn stream(&self) -> &TcpStream {
+        self.reader.as_ref()
+    }
+
+    fn poll_send(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.stream().poll_write_ready(cx))?;
+            match self.stream().try_write_vectored(slices) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => return Poll::Ready(written),
+            }
         }
     }
 
@@ -123,11 +139,11 @@ impl Metered {
             self.exchange.on_large_buffer();
         }
         if buffer.remaining() <= READ_BYTES_MAX {
-            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+            return Pin::new(&mut self.reader).poll_read(cx, buffer);
         }
         let mut bytes = [MaybeUninit::uninit(); READ_BYTES_MAX];
         let mut little = ReadBuf::uninit(&mut bytes);
-        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut little))?;
+        ready!(Pin::new(&mut self.reader).poll_read(cx, &mut little))?;
         buffer.put_slice(little.filled());
         Poll::Ready(Ok(()))
     }
@@ -147,13 +163,11 @@ impl Metered {
     }
 }
 
-/// Answers with status 503, if the socket takes it at once.
-pub(crate) fn refuse(stream: &TcpStream, exchange: &Exchange, why: &str) {
+/// Answers with status 503. Returns whether the socket has taken that at once.
+pub(crate) fn refuse(stream: &TcpStream, why: &str) -> bool {
     let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length";
     let refusal = format!("{head}: {}\r\n\r\n{why}\n", why.len() + 1);
-    if rustix::io::write(stream, refusal.as_bytes()).is_ok() {
-        exchange.on_refused();
-    }
+    rustix::io::write(stream, refusal.as_bytes()).is_ok()
 }
 
 impl AsyncRead for Metered {
@@ -176,13 +190,14 @@ impl AsyncRead for Metered {
             buffer.set_filled(before);
             match this.frames {
                 // A frame that closes with code 1013: try again later.
-                Some(_) => drop(this.stream.try_write(&[0x88, 2, 0x03, 0xf5])),
+                Some(_) => drop(this.stream().try_write(&[0x88, 2, 0x03, 0xf5])),
                 // A client that pipelines would take the 503 for an earlier answer that is still due.
                 None if !this.exchange.cut() || this.largest_write > 0 => {}
-                None => refuse(&this.stream, &this.exchange, USED_UP),
+                None if refuse(this.stream(), USED_UP) => this.exchange.on_refused(),
+                None => {}
             }
             // No other answer may follow.
-            let _ = rustix::net::shutdown(&this.stream, rustix::net::Shutdown::Write);
+            let _ = rustix::net::shutdown(this.stream(), Shutdown::Write);
         }
         Poll::Ready(charged)
     }
@@ -214,7 +229,7 @@ impl AsyncWrite for Metered {
             this.frames = Some(Frames::default());
         }
         this.unanswered = 0;
-        let written = Pin::new(&mut this.stream).poll_write_vectored(cx, slices);
+        let written = this.poll_send(cx, slices);
         let is_complete = matches!(written, Poll::Ready(Ok(count)) if count == bytes);
         this.exchange.on_write(is_complete);
         // The whole answer stays in memory until its last byte has left.
@@ -231,14 +246,14 @@ impl AsyncWrite for Metered {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let (this, [pause, most]) = (self.get_mut(), LINGERS);
         if this.lingers.is_none() {
-            ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+            rustix::net::shutdown(this.stream(), Shutdown::Write)?;
         }
         let (timer, latest) = this
             .lingers
@@ -246,7 +261,7 @@ impl AsyncWrite for Metered {
         let mut bytes = [0; 16 << 10];
         while timer.as_mut().poll(cx).is_pending() {
             let mut dropped = ReadBuf::new(&mut bytes);
-            let read = ready!(Pin::new(&mut this.stream).poll_read(cx, &mut dropped));
+            let read = ready!(Pin::new(&mut this.reader).poll_read(cx, &mut dropped));
             if read.is_err() || dropped.filled().is_empty() {
                 break;
             }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-pub use twostep_net::__private::first_to_answer;
+pub use twostep_net::__private::{Delivery, first_to_answer};
 use twostep_net::Transport;
 
 pub use twostep_protocol::__private::{Notice, Rule, Space, mark, mark_if, record_marks};
@@ -396,6 +396,8 @@ pub mod streams {
 
 /// What the gateway and the tools need for named consumers, `--order` and `cluster set retention`.
 pub mod consumers {
+    pub use crate::client::consumers::commit_joiner::CommitJoiner;
+    pub use crate::client::consumers::pages::ConsumerPages;
     pub use crate::client::consumers::position::consumer_json;
     pub use crate::client::consumers::requests::{call, newest_operation, read_state};
     pub use crate::node::observe::consumers::{setting_in_words, status_lines};

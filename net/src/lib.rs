@@ -102,6 +102,8 @@ pub mod __private {
     pub use crate::public_pages::source::PageSource;
     use crate::queue::{SendError, Sender};
     pub use crate::race::{ADDRESSES_MAX, first_to_answer, race};
+    #[cfg(target_os = "linux")]
+    pub use crate::tcp::delivery::Delivery;
 
     /// Which memory gets transparent huge pages.
     pub mod huge_pages {

@@ -1,6 +1,8 @@
 //! Socket options of TCP, and when to dial again.
 
 pub(crate) mod bbr;
+#[cfg(target_os = "linux")]
+pub(crate) mod delivery;
 pub(crate) mod segments;
 
 use std::io;

@@ -49,6 +49,7 @@ mod order_http;
 mod order_limits;
 mod order_outages;
 mod order_producers;
+mod order_readers;
 mod order_service;
 mod order_streams;
 mod passive;

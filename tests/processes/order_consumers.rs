@@ -1,6 +1,8 @@
 //! Named consumers over HTTP and on the command line, and the cursors between operations.
 
 use std::io::BufRead;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use twostep_engine::Cursor;
@@ -129,6 +131,36 @@ fn consumers_move_forwards_and_replicas_are_compared() {
         json!([consumers(&testnet, "new", "--json").json()]),
         list(port)
     );
+}
+
+#[test]
+fn commits_share_decrees_and_each_gets_its_own_answer() {
+    const CONSUMERS: u32 = 256;
+    const ROUNDS: u32 = 3;
+    let mut testnet = Testnet::running(4, "--order");
+    let (_, port) = gateway(&mut testnet);
+    let [early, late] = ["a", "b"].map(|key| append(port, key, b"tea"));
+    let consume = |number: u32| {
+        let second = Duration::from_secs(1);
+        thread::sleep(second * number / CONSUMERS);
+        for round in 0..ROUNDS {
+            let goes_back = round > 0 && number.is_multiple_of(3);
+            let place = if goes_back { &early } else { &late };
+            let (status, answer) = commit(port, &number.to_string(), &place["cursor"]);
+            assert_eq!(status, if goes_back { 409 } else { 200 }, "{answer}");
+            assert_eq!(answer["cursor"], late["cursor"]);
+            thread::sleep(second);
+        }
+    };
+    thread::scope(|scope| {
+        for number in 0..CONSUMERS {
+            scope.spawn(move || consume(number));
+        }
+    });
+    let decree = |place: &Value| place["decree"].as_u64().unwrap();
+    let decrees = decree(&append(port, "c", b"tea")) - decree(&late);
+    assert!(decrees <= (CONSUMERS * ROUNDS / 8).into(), "{decrees}");
+    assert_eq!(list(port).as_array().unwrap().len(), CONSUMERS as usize);
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! The limits of a gateway hold together: connections, calls, streams, sizes and memory.
 
-use std::io::{BufRead, BufReader, Chain, Cursor, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -230,38 +229,6 @@ fn a_long_line_is_whole_in_each_format_and_a_long_head_leaves_no_buffer() {
     assert!(head.iter().any(|it| it == "connection: close"), "{head:?}");
 }
 
-/// A reader that takes far too little to finish its line. The gateway would drop one that takes
-/// nothing for 30 s, and on a busy machine the other steps of a test can last that long.
-struct Stalled {
-    release: mpsc::Sender<()>,
-    reading: JoinHandle<Chain<Cursor<Vec<u8>>, BufReader<TcpStream>>>,
-}
-
-impl Stalled {
-    /// Enough to open the window of the connection again.
-    const SIP_BYTES: u64 = 256 << 10;
-    const SIP_EVERY: Duration = Duration::from_secs(10);
-
-    fn new(mut stream: BufReader<TcpStream>) -> Stalled {
-        let (release, released) = mpsc::channel();
-        let reading = thread::spawn(move || {
-            let mut taken = Vec::new();
-            while released.recv_timeout(Self::SIP_EVERY) == Err(RecvTimeoutError::Timeout) {
-                let mut sip = stream.by_ref().take(Self::SIP_BYTES);
-                sip.read_to_end(&mut taken).unwrap();
-            }
-            Cursor::new(taken).chain(stream)
-        });
-        Stalled { release, reading }
-    }
-
-    /// The whole stream, from its beginning.
-    fn resume(self) -> impl BufRead {
-        drop(self.release);
-        self.reading.join().unwrap()
-    }
-}
-
 #[test]
 #[ignore = "slow"]
 fn readers_that_stall_within_a_line_take_turns_and_get_all_of_it() {
@@ -273,12 +240,12 @@ fn readers_that_stall_within_a_line_take_turns_and_get_all_of_it() {
     let [first, second] = [(); 2].map(|()| {
         let mut one = stream(port, &format!("from={decree}"), "");
         assert!(!one.fill_buf().unwrap().is_empty());
-        Stalled::new(one)
+        one
     });
     append(port, "a", b"tea");
-    assert!(operations(first.resume()).take(2).eq([&text, "dGVh"]));
+    assert!(operations(first).take(2).eq([&text, "dGVh"]));
     testnet.signal(process, Signal::TERM);
-    let rest = std::io::read_to_string(second.resume()).unwrap();
+    let rest = std::io::read_to_string(second).unwrap();
     assert!(operations(rest.as_bytes()).next() == Some(text));
     assert!(rest.lines().last().unwrap().contains("this gateway ends"));
 }

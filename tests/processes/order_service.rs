@@ -235,31 +235,21 @@ fn it_serves_4096_connections() {
 
 #[test]
 #[ignore = "slow"]
-fn stalled_senders_and_readers_are_dropped_after_half_a_minute() {
+fn stalled_senders_are_dropped_after_half_a_minute() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (_, port) = gateway(&mut testnet);
     let stalled = [
-        "GET /order HTTP/1.1\r\n\r\n",
         "POST /order HTTP/1.1\r\ncontent-length: 9\r\n\r\ntea",
         "GET /ord",
     ];
-    let [_reader, mut sender, mut idle] = stalled.map(|request| {
+    let [mut sender, mut idle] = stalled.map(|request| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(2 * PATIENCE)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         stream
     });
-    let streams = |count| {
-        let line = format!("gateway_streams {count}\n");
-        eventually("streams come and go", || {
-            request(port, "GET /metrics", "", b"").filter(|it| it.1.contains(&line))
-        });
-    };
-    streams(1);
-    (0..100).for_each(|key| drop(append(port, &key.to_string(), &vec![7; 250_000])));
     let mut answer = String::new();
     sender.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
     idle.read_to_end(&mut Vec::new()).unwrap();
-    streams(0);
 }

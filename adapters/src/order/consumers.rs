@@ -13,10 +13,11 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout_at;
-use twostep_engine::__private::consumers::consumer_json;
+use twostep_engine::__private::consumers::{ConsumerPages, consumer_json};
 use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
 
 use super::appending::{check_write, pass_on, read};
+use super::listing::Listing;
 use super::problem::Problem;
 use super::producers::target::{check_no_parameters, name_in_path};
 use super::shared::Order;
@@ -88,13 +89,15 @@ async fn ends(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Va
     ))
 }
 
-async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Listing, Failure> {
     check_no_parameters(&request.uri)?;
     let _turn = order.turn_for_large_read().await?;
-    let all = order.sessions.consumers().await?;
-    Ok(Json(
-        json!({"consumers": Value::from_iter(all.iter().map(consumer_json))}),
-    ))
+    let mut listing = Listing::new("consumers", &request);
+    let mut pages = ConsumerPages::begin(&order.sessions).await?;
+    while let Some(page) = pages.next().await? {
+        listing.extend(page.iter().map(consumer_json))?;
+    }
+    Ok(listing)
 }
 
 async fn commit(
@@ -117,8 +120,8 @@ async fn commit(
         .map_err(|why| Problem::bad(format!("cursor: {why}")))?;
     let _passed_on = pass_on(&request)?;
     order
-        .sessions
-        .commit_consumer(&name, place, digest.as_deref())
+        .commits
+        .commit(&name, place, digest.as_deref())
         .await?;
     Ok(Json(json!({"name": name, "cursor": cursor})))
 }

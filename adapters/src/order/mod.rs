@@ -13,6 +13,7 @@ mod batch_lines;
 pub(crate) mod consumers;
 mod ends;
 mod lease;
+mod listing;
 pub(crate) mod metrics;
 mod newest;
 mod outlet;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
+use twostep_engine::__private::consumers::CommitJoiner;
 use twostep_engine::client::SessionPool;
 
 use super::ends::Ends;
@@ -16,7 +17,7 @@ use super::shared_tail::SharedTail;
 
 /// Each stream may hold a slice of text without waiting for memory.
 pub(super) const STREAMS_MAX: usize = 64;
-/// Lists of consumers take much memory, and searches for a time ask many questions.
+/// Lists and searches for a time ask many questions.
 const LARGE_READS_MAX: usize = 16;
 /// The shared tail gets this much of any budget, and so do the streams that lag.
 const SHARE_BYTES_MIN: usize = 4 << 20;
@@ -25,6 +26,7 @@ pub(crate) struct Order {
     pub sessions: Arc<SessionPool>,
     pub(super) streams: Arc<Semaphore>,
     large_reads: Semaphore,
+    pub(super) commits: CommitJoiner,
     pub(super) ends: Ends,
     pub(super) leases: LeasePool,
     pub(super) tail: SharedTail,
@@ -45,6 +47,7 @@ impl Order {
         Arc::new(Order {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             large_reads: Semaphore::new(LARGE_READS_MAX),
+            commits: CommitJoiner::new(Arc::clone(&sessions)),
             ends: Ends::default(),
             leases: LeasePool::new((3 * eighth).max(SHARE_BYTES_MIN)),
             tail: SharedTail::new(Arc::clone(&sessions), eighth.max(SHARE_BYTES_MIN)),

@@ -21,6 +21,7 @@ use super::shared::{Order, STREAMS_MAX};
 use super::stream::Stream;
 use super::wish::{EVENTS, Format, Wish, wants_events};
 use crate::exchange::Exchange;
+use crate::peer::find_slot;
 
 pub(super) async fn stream(
     State(order): State<Arc<Order>>,
@@ -86,14 +87,16 @@ async fn begin(
     id: Option<Cursor>,
     exchange: Option<Exchange>,
 ) -> Result<Response, Problem> {
-    let full = |_| {
+    let full = || {
         Problem::unavailable(format!(
             "this gateway serves {STREAMS_MAX} streams already; start another one"
         ))
     };
-    let permit = Arc::clone(&order.streams)
-        .try_acquire_owned()
-        .map_err(full)?;
+    let slot = find_slot(&order.streams, "stream").ok_or_else(full)?;
+    let slot = match &exchange {
+        Some(exchange) => Either::Left(exchange.peer.hold(slot)),
+        None => Either::Right(slot),
+    };
     let (report, begun) = oneshot::channel();
     let (outlet, mut pieces) = Outlet::new(exchange);
     let (deadline, format) = (order.sessions.deadline(), wish.format);
@@ -105,7 +108,7 @@ async fn begin(
         )
         .await;
         order.metrics.streams.dec();
-        drop(permit);
+        drop(slot);
     });
     let begun = timeout_at(deadline.into(), begun)
         .await

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use constant_time_eq::constant_time_eq;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use twostep_engine::client::SessionPool;
@@ -17,15 +16,18 @@ use super::reply::{Reply, SYNTAX_ERROR, Version};
 use super::resp::{Command, Parser, word};
 use super::scan::{self, Cursors};
 use super::scripts::Scripts;
-use super::socket::{PATIENCE, Socket};
+use super::socket::Socket;
 use super::store::{Store, is_unknown};
 use super::transaction::Transaction;
 use super::work::Work;
 use crate::budget::{Account, USED_UP};
+use crate::peer::OpenPeer;
 
 const CONNECTIONS_MAX: usize = 16_384;
 /// While connections are scarce, a client has about this long to send the password.
 const STRANGER_PATIENCE: Duration = Duration::from_secs(2);
+/// While memory is short, a client has about this long to send the rest of a command.
+const PATIENCE: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 1024;
 /// These run after all earlier commands, and before all later ones.
 const BARRIERS: [&str; 13] = [
@@ -74,14 +76,14 @@ struct State {
 }
 
 impl Connection {
-    pub fn new(id: i64, stream: TcpStream, shared: Arc<Shared>) -> Connection {
+    pub fn new(id: i64, peer: OpenPeer, shared: Arc<Shared>) -> Connection {
         Connection {
             id,
             shared,
-            socket: Socket::new(stream),
+            account: Account::of(&peer.0),
+            socket: Socket::new(peer),
             pipeline: Pipeline::default(),
             unparsed: 0,
-            account: Account::default(),
             state: State::default(),
         }
     }

@@ -41,6 +41,7 @@ use tokio::net::TcpListener;
 use tracing::{debug, warn};
 
 use self::connection::{Connection, Shared};
+use crate::peer::{OpenPeer, find_slot, on_accept_error};
 use twostep_engine::client::SessionPool;
 
 /// Serves clients for ever. With a `password`, they must send it first.
@@ -52,16 +53,16 @@ pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: 
     for id in 1.. {
         match listener.accept().await {
             Ok((stream, address)) => {
-                let Ok(permit) = Arc::clone(&shared.connections).try_acquire_owned() else {
+                let Some(slot) = find_slot(&shared.connections, "connection") else {
                     let refusal = b"-ERR max number of clients reached\r\n";
                     let _ = stream
                         .into_std()
                         .and_then(|mut stream| stream.write(refusal));
                     continue;
                 };
-                let connection = Connection::new(id, stream, Arc::clone(&shared));
+                let peer = OpenPeer::new(stream.into_split().1, address, slot);
+                let connection = Connection::new(id, peer, Arc::clone(&shared));
                 tokio::spawn(async move {
-                    let _permit = permit;
                     if let Err(error) = connection.serve().await {
                         debug!("the connection of {address} ended: {error}");
                     }
@@ -69,6 +70,7 @@ pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: 
             }
             Err(error) => {
                 warn!("cannot accept a connection: {error}");
+                on_accept_error(&error);
                 // Connections that end free their descriptors.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }

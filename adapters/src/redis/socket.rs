@@ -3,19 +3,18 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use tokio::io::AsyncWrite;
+use rustix::net::Shutdown;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::unsent::Unsent;
+use crate::peer::{OpenPeer, STALLED_AFTER};
 
 const READ_BYTES: usize = 32 << 10;
-/// A connection ends if it has replies, and its client reads nothing for this long.
-pub const PATIENCE: Duration = Duration::from_secs(30);
 const LINGER: Duration = Duration::from_secs(2);
 
 pub struct Socket {
-    stream: TcpStream,
+    peer: OpenPeer,
     pub unsent: Unsent,
 }
 
@@ -24,11 +23,9 @@ impl Socket {
     /// gateway executes nothing more for them.
     pub const UNSENT_BYTES_MAX: usize = 8 << 20;
 
-    pub fn new(stream: TcpStream) -> Socket {
-        // This fails only if the connection has ended.
-        let _ = stream.set_nodelay(true);
+    pub fn new(peer: OpenPeer) -> Socket {
         Socket {
-            stream,
+            peer,
             unsent: Unsent::default(),
         }
     }
@@ -49,9 +46,9 @@ impl Socket {
             } else {
                 Interest::READABLE | Interest::WRITABLE
             };
-            self.stream.ready(interest).await?;
+            self.stream().ready(interest).await?;
             let mut buffer = [0; READ_BYTES];
-            match self.stream.try_read(&mut buffer) {
+            match self.stream().try_read(&mut buffer) {
                 Ok(count) => {
                     input.extend_from_slice(&buffer[..count]);
                     return Ok(count > 0);
@@ -64,8 +61,24 @@ impl Socket {
 
     pub async fn send_down_to(&mut self, bytes: usize) -> io::Result<()> {
         while self.unsent.len() > bytes {
-            tokio::time::timeout(PATIENCE, self.stream.writable()).await??;
+            match tokio::time::timeout(STALLED_AFTER, self.stream().writable()).await {
+                Ok(writable) => writable?,
+                Err(_) => self.break_deadlock()?,
+            }
             self.try_send()?;
+        }
+        Ok(())
+    }
+
+    /// A client that reads only after it has sent its whole pipeline would wait for the gateway,
+    /// while the gateway waits for it.
+    fn break_deadlock(&self) -> io::Result<()> {
+        if let Some(stall) = self.peer.0.stall()
+            && rustix::io::ioctl_fionread(self.stream())? >= READ_BYTES as u64
+        {
+            let why = "its further commands need the room of its replies; send shorter pipelines";
+            self.peer.0.evict(stall, why);
+            return Err(ErrorKind::TimedOut.into());
         }
         Ok(())
     }
@@ -73,10 +86,7 @@ impl Socket {
     /// Unread input would reset the connection, and the client would miss the last error.
     pub async fn close(mut self) -> io::Result<()> {
         let discard = async {
-            std::future::poll_fn(|context| {
-                std::pin::Pin::new(&mut self.stream).poll_shutdown(context)
-            })
-            .await?;
+            rustix::net::shutdown(self.stream(), Shutdown::Write)?;
             while self.receive(&mut Vec::new()).await? {}
             Ok(())
         };
@@ -84,9 +94,16 @@ impl Socket {
     }
 
     pub fn try_send(&mut self) -> io::Result<()> {
-        match self.unsent.drain(|bytes| self.stream.try_write(bytes)) {
+        match self
+            .unsent
+            .drain(|bytes| self.peer.0.stream().try_write(bytes))
+        {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
             other => other,
         }
+    }
+
+    fn stream(&self) -> &TcpStream {
+        self.peer.0.stream()
     }
 }

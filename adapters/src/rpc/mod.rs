@@ -28,10 +28,11 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, FromRequest, Path, Query, State, WebSocketUpgrade};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -40,6 +41,8 @@ use twostep_engine::configuration::Configuration;
 
 use self::methods::Server;
 use self::request::{Params, Request, RpcError, parse, response};
+use crate::budget::{Account, USED_UP};
+use crate::exchange::Exchange;
 use crate::http_server::PATIENCE;
 use crate::order::problem::{Problem, check_plain_body};
 use twostep_engine::client::SessionPool;
@@ -141,7 +144,7 @@ async fn on_post_to_path(
         parse(body).is_ok_and(|it| is_request(&it) || it.get(0).is_some_and(is_request))
     };
     match read(request).await {
-        Ok(body) if is_meant(&body) => respond(&server, &body).await.into_response(),
+        Ok(body) if is_meant(&body) => respond(&server, &body).await,
         Ok(_) => Problem::not_found().into_response(),
         Err(refusal) => refusal,
     }
@@ -150,7 +153,7 @@ async fn on_post_to_path(
 async fn on_post(
     State(server): State<Arc<Server>>,
     request: axum::extract::Request,
-) -> Result<Json<Value>, Response> {
+) -> Result<Response, Response> {
     Ok(respond(&server, &read(request).await?).await)
 }
 
@@ -162,30 +165,47 @@ async fn read(request: axum::extract::Request) -> Result<Bytes, Response> {
     }
 }
 
-async fn respond(server: &Server, body: &[u8]) -> Json<Value> {
-    Json(match parse(body) {
+async fn respond(server: &Server, body: &[u8]) -> Response {
+    let answer = match parse(body) {
         Ok(Value::Array(batch)) if batch.len() > BATCH_MAX => response(
             &Value::Null,
             Err(RpcError::Request(format!(
                 "a batch has at most {BATCH_MAX} requests"
             ))),
         ),
-        Ok(Value::Array(batch)) => {
-            let mut responses = Vec::new();
-            for request in batch {
-                responses.push(server.respond(&Request::from(request)).await);
-            }
-            Value::Array(responses)
-        }
+        Ok(Value::Array(batch)) => return respond_to_batch(server, batch).await,
         Ok(request) => server.respond(&Request::from(request)).await,
         Err(error) => response(&Value::Null, Err(error)),
-    })
+    };
+    Json(answer).into_response()
 }
 
-async fn on_upgrade(State(server): State<Arc<Server>>, upgrade: WebSocketUpgrade) -> Response {
+/// The earlier answers wait for the later ones, so they take their memory from the budget.
+async fn respond_to_batch(server: &Server, batch: Vec<Value>) -> Response {
+    let (mut answers, mut bytes, mut account) = (Vec::new(), 0, Account::default());
+    for request in batch.into_iter().map(Request::from) {
+        let mut answer = server.respond(&request).await.to_string();
+        answer.shrink_to_fit();
+        // The outcome of a broadcast is short, and must not get lost.
+        if !account.hold(bytes + answer.len()) && !request.method.starts_with("broadcast_") {
+            answer = response(&request.id, Err(RpcError::internal(USED_UP))).to_string();
+        }
+        bytes += answer.len();
+        answers.push(answer);
+    }
+    let text = format!("[{}]", answers.join(","));
+    ([(CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+async fn on_upgrade(
+    State(server): State<Arc<Server>>,
+    exchange: Option<Extension<Exchange>>,
+    upgrade: WebSocketUpgrade,
+) -> Response {
+    let account = exchange.map(|it| it.account()).unwrap_or_default();
     let upgrade = upgrade
         .max_message_size(MESSAGE_BYTES_MAX)
         .max_frame_size(MESSAGE_BYTES_MAX)
         .read_buffer_size(4096);
-    upgrade.on_upgrade(|socket| websocket::serve(socket, server))
+    upgrade.on_upgrade(|socket| websocket::serve(socket, server, account))
 }

@@ -28,14 +28,17 @@ struct Subscriber {
     subscriptions: BTreeMap<String, (Value, Filter)>,
     /// The last block whose events it has.
     height: i64,
+    /// The events of the block that it sends.
+    account: Account,
 }
 
-pub async fn serve(socket: WebSocket, server: Arc<Server>) {
+pub async fn serve(socket: WebSocket, server: Arc<Server>, account: Account) {
     let subscriber = Subscriber {
         socket,
         server,
         subscriptions: BTreeMap::new(),
         height: 0,
+        account,
     };
     if let Err(error) = subscriber.run().await {
         tracing::debug!("a WebSocket ended: {error}");
@@ -119,9 +122,8 @@ impl Subscriber {
         let chain = &self.server.chain;
         let known = *chain.height.borrow();
         for height in self.height + 1..=known {
-            let mut account = Account::default();
             let full = match chain.block(height).await {
-                Ok(full) if account.hold(EVENT_COPIES * bytes_of(&full)) => full,
+                Ok(full) if self.account.hold(EVENT_COPIES * bytes_of(&full)) => full,
                 failed => {
                     let why = failed.map_or(format!("cannot read block {height}"), |_| {
                         USED_UP.to_owned()
@@ -141,6 +143,7 @@ impl Subscriber {
                 }
             }
             self.height = height;
+            self.account.shrink_to(0);
         }
         Ok(())
     }
@@ -156,7 +159,7 @@ async fn send(
     id: &Value,
     outcome: Result<Value, RpcError>,
 ) -> Result<(), axum::Error> {
-    socket
-        .send(Message::text(response(id, outcome).to_string()))
-        .await
+    // Only the text may wait for the reader, because the socket charges the budget for that alone.
+    let text = response(id, outcome).to_string();
+    socket.send(Message::text(text)).await
 }

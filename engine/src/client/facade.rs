@@ -34,8 +34,9 @@ use super::pipelines::{NewPipeline, PipelineHandle};
 use super::read_ahead::Shares;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
-    Read, ReadError, SentRead, SessionError, serve,
+    Ended, Read, ReadError, SentRead, SessionError, serve,
 };
+use super::session::WINDOW_MAX;
 use super::{CallRefused, Freshness, SessionHandle};
 use crate::configuration::Configuration;
 use crate::execution::producers::wire::Generation;
@@ -196,9 +197,28 @@ impl Client {
     /// # Cancel safety
     /// A drop closes the session as soon as it is open. The next call starts over.
     pub async fn session(&self) -> Result<Session, SessionError> {
+        self.session_with(None).await
+    }
+
+    /// A session with the widest window, whatever the client's tuning says.
+    pub(super) async fn wide_session(&self) -> Result<Session, SessionError> {
+        self.session_with(Some(WINDOW_MAX)).await
+    }
+
+    /// The loop takes these calls in one turn. If it has ended, their receivers learn that.
+    pub(super) fn send_calls(&self, calls: Vec<Call>) {
+        assert!(!calls.is_empty(), "a command needs a permit");
+        let _ = self.shared.commands.send(Command::Calls(calls));
+    }
+
+    async fn session_with(&self, window: Option<usize>) -> Result<Session, SessionError> {
         let (answer, opened) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(SessionError::Stopped)?;
-        let open = Command::Open { answer, permit };
+        let open = Command::Open {
+            window,
+            answer,
+            permit,
+        };
         self.shared
             .commands
             .send(open)
@@ -453,20 +473,29 @@ impl Session {
         kind: CallKind,
         operation: Vec<u8>,
     ) -> Result<Committed, CallError> {
-        let (answer, ended) = oneshot::channel();
-        let permit = self.shared.permit().await.ok_or(CallError::Stopped)?;
         let bytes = request_bytes(operation.len());
+        let (call, ended) = self.prepare_call(kind, operation).await?;
+        let must_wake = || !self.shared.gathering.takes(bytes);
+        send_waking_if(&self.shared.commands, Command::Call(call), must_wake)
+            .map_err(|_| CallError::Stopped)?;
+        ended.await.map_err(|_| CallError::Stopped)?
+    }
+
+    /// A call that is not sent yet, and the receiver of its outcome.
+    pub(super) async fn prepare_call(
+        &self,
+        kind: CallKind,
+        operation: Vec<u8>,
+    ) -> Result<(Call, oneshot::Receiver<Ended>), CallError> {
+        let (answer, ended) = oneshot::channel();
         let call = Call {
             session: self.handle,
             kind,
             operation,
             answer,
-            permit,
+            permit: self.shared.permit().await.ok_or(CallError::Stopped)?,
         };
-        let must_wake = || !self.shared.gathering.takes(bytes);
-        send_waking_if(&self.shared.commands, Command::Call(call), must_wake)
-            .map_err(|_| CallError::Stopped)?;
-        ended.await.map_err(|_| CallError::Stopped)?
+        Ok((call, ended))
     }
 }
 

@@ -187,10 +187,14 @@ pub(super) type Report = oneshot::Sender<Result<queue::Sender<Command>, ConnectE
 /// What the façade sends to the loop.
 pub(super) enum Command {
     Open {
+        /// None for that of the client's tuning.
+        window: Option<usize>,
         answer: oneshot::Sender<Opened>,
         permit: OwnedSemaphorePermit,
     },
     Call(Call),
+    /// Calls that begin in one turn, so that they can share a bundle.
+    Calls(Vec<Call>),
     Read(Read),
     AskAboutOrder(OrderQuestion),
     Hold(Hold),
@@ -208,6 +212,7 @@ impl fmt::Debug for Command {
     }
 }
 
+#[derive(Debug)]
 pub(super) struct Call {
     pub session: SessionHandle,
     pub kind: CallKind,
@@ -216,7 +221,7 @@ pub(super) struct Call {
     pub permit: OwnedSemaphorePermit,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum CallKind {
     Operation,
     Part,
@@ -390,7 +395,11 @@ impl ClientService {
             Command::MissingLinks(answer, _permit) => drop(answer.send(client.unreachable())),
             Command::Produce(new) => self.pipelines.start(*new),
             Command::Open { answer, .. } if answer.is_closed() => {}
-            Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {
+            Command::Open {
+                window,
+                answer,
+                permit,
+            } => match core.open_with_window(window, self.pending.next, now) {
                 Ok(_) => self.pending.put(Waiter::Open(answer), permit),
                 Err(why) => drop(answer.send(Err(why.into()))),
             },
@@ -399,6 +408,11 @@ impl ClientService {
                     queue.push_back(call);
                 } else if let Some(call) = self.pending.call(core, now, call) {
                     self.waiting.insert(call.session, VecDeque::from([call]));
+                }
+            }
+            Command::Calls(calls) => {
+                for call in calls {
+                    self.take(client, Command::Call(call));
                 }
             }
             Command::Read(read) => self.waiting_reads.push_back(read),

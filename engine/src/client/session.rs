@@ -19,6 +19,8 @@ const KEPT_BYTES_MAX: usize = 8192;
 
 /// The most unresolved numbers of one session (protocol.md section 5.1).
 pub(super) const UNRESOLVED_MAX: u64 = 64;
+/// The widest window of a session.
+pub(super) const WINDOW_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -120,7 +122,7 @@ impl Session {
     /// A closed session for up to `window` unresolved calls.
     pub(super) fn new(window: usize) -> Session {
         assert!(
-            (1..=64).contains(&window),
+            (1..=WINDOW_MAX).contains(&window),
             "a session has 1 to 64 unresolved calls"
         );
         Session {
@@ -135,6 +137,14 @@ impl Session {
             oldest: 1,
             committed: 0,
             recent: Decree::NONE,
+        }
+    }
+
+    /// Gives a closed session another window.
+    pub(super) fn set_window(&mut self, window: usize) {
+        assert!(self.state == State::Closed, "an open session has calls");
+        if self.calls.len() != window {
+            self.calls = Session::new(window).calls;
         }
     }
 

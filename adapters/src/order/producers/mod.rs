@@ -21,6 +21,7 @@ use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 use self::failure::Failure;
 use self::target::{Name, append_head, check_no_parameters};
 use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
+use super::listing::Listing;
 use super::problem::{IDEMPOTENCY_KEY, Problem};
 use super::shared::Order;
 
@@ -75,11 +76,19 @@ pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
     }
 }
 
-async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Listing, Failure> {
     check_no_parameters(&request.uri)?;
-    let states = Names::of(&order.sessions).list().await?;
-    let producers = Vec::from_iter(states.iter().map(|state| describe(&order, state)));
-    Ok(Json(json!({"producers": producers})))
+    let _turn = order.turn_for_large_read().await?;
+    let mut listing = Listing::new("producers", &request);
+    let mut after = String::new();
+    loop {
+        let mut page = Names::of(&order.sessions).page_after(&after).await?;
+        listing.extend(page.iter().map(|state| describe(&order, state)))?;
+        match page.pop() {
+            Some(last) => after = last.name,
+            None => return Ok(listing),
+        }
+    }
 }
 
 async fn show(

@@ -3,13 +3,17 @@
 //! The retention table does not know what nodes delete by their own options. So these calls also ask the
 //! learners what they serve.
 
+pub(crate) mod commit_joiner;
+mod commit_pacer;
 mod error;
+pub(crate) mod pages;
 pub(crate) mod position;
 pub(crate) mod requests;
 
 pub use self::error::ConsumerError;
+use self::pages::ConsumerPages;
 pub use self::position::{ConsumerPosition, OrderEnds};
-use self::requests::{call, check_version, in_time, read, read_state};
+use self::requests::{call, check_version, in_time, read_state};
 use super::cursor::Cursor;
 use super::follow_error::FollowError;
 use super::follower::StreamStart;
@@ -35,6 +39,17 @@ impl SessionPool {
         cursor: Cursor,
         digest: Option<&str>,
     ) -> Result<(), ConsumerError> {
+        let (request, cursor) = self.commit_request(name, cursor, digest).await?;
+        self.commit_outcome(cursor, &call(self, &request).await?)
+    }
+
+    /// Checks a commit. Returns its request, and the cursor as the present cluster names it.
+    async fn commit_request(
+        &self,
+        name: &str,
+        cursor: Cursor,
+        digest: Option<&str>,
+    ) -> Result<(RetentionRequest, Cursor), ConsumerError> {
         let name = checked_name(name)?;
         if !digest.is_none_or(is_valid_name) {
             return Err(ConsumerError::BadDigest);
@@ -51,12 +66,21 @@ impl SessionPool {
             },
             digest: digest.map(str::to_owned),
         };
-        let refusal = match call(self, &request).await? {
+        Ok((request, cursor))
+    }
+
+    fn commit_outcome(
+        &self,
+        cursor: Cursor,
+        answer: &RetentionAnswer,
+    ) -> Result<(), ConsumerError> {
+        let client = self.client();
+        let refusal = match answer {
             RetentionAnswer::Done => return Ok(()),
             RetentionAnswer::Refused(refusal) => refusal,
             _ => return Err(ConsumerError::Unknown),
         };
-        Err(match refusal {
+        Err(match *refusal {
             RetentionRefusal::Behind { last } => {
                 ConsumerError::Behind(client.cursor(Decree(last.decree), last.index))
             }
@@ -103,33 +127,12 @@ impl SessionPool {
     /// # Cancel safety
     /// A drop changes nothing. The next call starts over.
     pub async fn consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
-        check_version(self).await?;
-        in_time(self, self.list_consumers()).await?
-    }
-
-    async fn list_consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
-        let client = self.client();
-        // This comes first, so that a consumer which moves meanwhile does not seem overrun.
-        let first_kept = self.first_kept_place().await?;
-        let mut all = Vec::<ConsumerPosition>::new();
-        loop {
-            let after = all
-                .last()
-                .map(|last| last.state.id.clone())
-                .unwrap_or_default();
-            let RetentionAnswer::Consumers(page) =
-                read(self, &RetentionRequest::List { after }).await?
-            else {
-                return Err(ConsumerError::Forbidden);
-            };
-            if page.is_empty() {
-                return Ok(all);
-            }
-            for mut state in page {
-                state.is_overrun |= state.place < first_kept;
-                all.push(ConsumerPosition::new(client, state));
-            }
+        let mut pages = ConsumerPages::begin(self).await?;
+        let mut all = Vec::new();
+        while let Some(page) = pages.next().await? {
+            all.extend(page);
         }
+        Ok(all)
     }
 
     /// Where the kept order begins and ends, by a fresh read.
@@ -166,19 +169,6 @@ impl SessionPool {
         let mut last = Cursor::END;
         follower.read().await?[0].operations(|index, _, _| last = index);
         Ok(last)
-    }
-
-    /// The first place from which the learners let a follower continue.
-    async fn first_kept_place(&self) -> Result<Place, FollowError> {
-        let client = self.client();
-        let removed = client.removed_decree(Decree::NONE).await?;
-        // Learners may still serve the rest of that decree.
-        let has_rest =
-            removed > Decree::NONE && client.check_kept(client.cursor(removed, 0)).await.is_ok();
-        Ok(Place {
-            decree: removed.0,
-            index: if has_rest { 0 } else { Cursor::FIRST_END },
-        })
     }
 }
 

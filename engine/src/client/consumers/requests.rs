@@ -86,13 +86,16 @@ pub(crate) async fn in_time<T>(
     pool: &SessionPool,
     question: impl Future<Output = T>,
 ) -> Result<T, ConsumerError> {
-    let patience = pool.timeout.clamp(PATIENCE_MIN, PATIENCE_MAX);
-    timer::within(patience, Box::pin(question))
+    timer::within(patience(pool), Box::pin(question))
         .await
         .ok_or_else(busy)
 }
 
-fn busy() -> ConsumerError {
+pub(super) fn patience(pool: &SessionPool) -> Duration {
+    pool.timeout.clamp(PATIENCE_MIN, PATIENCE_MAX)
+}
+
+pub(super) fn busy() -> ConsumerError {
     ConsumerError::of_call(CallError::Busy {
         retry_after: Duration::from_secs(1),
     })

@@ -327,6 +327,16 @@ impl ClientCore {
 
     /// Starts to open a session. [`ClientEffects::opened`] reports the outcome.
     pub fn open_session(&mut self, token: u64, now: Time) -> Result<SessionHandle, CallRefused> {
+        self.open_with_window(None, token, now)
+    }
+
+    /// The same with another window than that of the client's tuning.
+    pub(super) fn open_with_window(
+        &mut self,
+        window: Option<usize>,
+        token: u64,
+        now: Time,
+    ) -> Result<SessionHandle, CallRefused> {
         let index = match self.free.pop() {
             Some(index) => index,
             None if self.sessions.len() < self.tuning.sessions_max as usize => {
@@ -338,6 +348,7 @@ impl ClientCore {
         let nonce = self.nonce();
         self.by_nonce.insert(nonce, index);
         let session = &mut self.sessions[index as usize];
+        session.set_window(window.unwrap_or(self.tuning.window));
         let place = session.begin(nonce);
         let handle = session.handle(index);
         self.begin_call(index, place, token, now);

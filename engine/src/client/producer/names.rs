@@ -137,18 +137,22 @@ impl<'a> Names<'a> {
 
     /// All names in ascending order. Each page of them is a fresh read.
     pub async fn list(self) -> Result<Vec<ProducerState>, ProducerError> {
-        self.check_version().await?;
         let mut all = Vec::<ProducerState>::new();
         loop {
             let after = all.last().map_or("", |last| &last.name);
-            let page = self
-                .read(ProducerRequest::List { after }, Freshness::Fresh)
-                .await?;
+            let page = self.page_after(after).await?;
             if page.is_empty() {
                 return Ok(all);
             }
             all.extend(page);
         }
+    }
+
+    /// The next few names, by a fresh read. Empty after the last one.
+    pub async fn page_after(self, after: &str) -> Result<Vec<ProducerState>, ProducerError> {
+        self.check_version().await?;
+        self.read(ProducerRequest::List { after }, Freshness::Fresh)
+            .await
     }
 
     /// Fails if the name is malformed, or the cluster has no named producers.

@@ -2,23 +2,28 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::Router;
+use futures_util::FutureExt;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use twostep_net::__private::tcp_listener;
 
 use crate::node::observe::control::OPS_CONNECTIONS_MAX;
 
-/// A connection serves one request, within this time.
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// A connection serves one request, and must have its answer within this time. Its reader may then
+/// take any time, until a new connection needs the room.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 /// Most connections that wait to be accepted.
 const BACKLOG: i32 = 128;
 
@@ -55,10 +60,22 @@ async fn accept(listener: TcpListener, routes: Router) {
             oldest.abort();
             drop(oldest.await);
         }
-        let service = TowerToHyperService::new(routes.clone());
-        let connection = http1::Builder::new()
-            .keep_alive(false)
-            .serve_connection(TokioIo::new(stream), service);
-        open.push_back(tokio::spawn(timeout(CONNECTION_TIME_MAX, connection)));
+        open.push_back(tokio::spawn(serve(stream, routes.clone())));
+    }
+}
+
+async fn serve(stream: TcpStream, routes: Router) {
+    let (routes, is_answered) = (TowerToHyperService::new(routes), AtomicBool::new(false));
+    let service = service_fn(|request| {
+        let response = routes.call(request);
+        response.inspect(|_| is_answered.store(true, Relaxed))
+    });
+    let connection = http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    if timeout(ANSWERED_WITHIN, &mut connection).await.is_err() && is_answered.load(Relaxed) {
+        // A broken connection concerns only its other end.
+        let _ = connection.await;
     }
 }
