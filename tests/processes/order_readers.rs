@@ -1,8 +1,9 @@
 //! A gateway keeps its slow readers until another caller needs their room.
 
+use std::fs::{self, File};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -13,7 +14,7 @@ use twostep_engine::__private::producers::Names;
 use crate::order_http::{append, gateway, gateway_of, open, request};
 use crate::order_limits::sessions;
 use crate::recipes::block_on;
-use crate::support::{PATIENCE, Testnet, base_port, end_of, eventually};
+use crate::support::{PATIENCE, Testnet, base_port, end_of, eventually, twostep};
 
 /// The manual calls a reader stalled after 30 s.
 const LONG_PAUSE: Duration = Duration::from_secs(40);
@@ -108,11 +109,13 @@ fn unread_lists_stay_within_the_budget_and_yield_it_to_a_caller_that_reads() {
     let names = Vec::from_iter((0..NAMES).map(|number| format!("{number:\"<128}")));
     let opened = names.iter().map(|name| Names::of(&pool).open(name));
     assert!(block_on(join_all(opened)).iter().all(Result::is_ok));
-    let (client, flags) = (
-        testnet.client(0),
-        format!("--memory {MEMORY} --timeout 30s"),
-    );
-    let (process, port) = gateway_of(&mut testnet, &client, &flags);
+    let (port, log) = (base_port(1), testnet.dir.path().join("gateway.log"));
+    let mut command = twostep(&format!(
+        "gateway --cluster {} --http 127.0.0.1:{port} --memory {MEMORY} --timeout 30s",
+        testnet.client(0).display()
+    ));
+    testnet.adopt(command.stderr(File::create(&log).unwrap()).spawn().unwrap());
+    eventually("it answers", || request(port, "PUT /order", "", b""));
     let resident_bytes = || {
         let (_, text) = request(port, "GET /metrics", "", b"").unwrap();
         let name = "twostep_gateway_resident_memory_bytes ";
@@ -125,36 +128,26 @@ fn unread_lists_stay_within_the_budget_and_yield_it_to_a_caller_that_reads() {
     // The kernel's buffers take the first few lists of a connection.
     let requests = "GET /order/producers HTTP/1.1\r\n\r\n".repeat(8);
     let mut unread = Vec::from_iter((0..64).map(|_| send(port, requests.as_bytes())));
-    let mut most = before;
-    thread::scope(|scope| {
-        let filling = scope.spawn(|| {
-            // Lists that are still being fetched hold memory, too, so one refusal proves little.
-            while (0..3).any(|_| {
-                sleep(Duration::from_secs(1));
-                list().0 == 200
-            }) {
-                unread.push(send(port, requests.as_bytes()));
-            }
-        });
-        let until = Instant::now() + Duration::from_secs(15);
-        while !filling.is_finished() || Instant::now() < until {
-            most = most.max(resident_bytes());
-            assert!(most - before < 4.0 * MEMORY as f64, "{before} to {most}");
-            sleep(Duration::from_millis(100));
+    let (mut most, until) = (before, Instant::now() + 6 * PATIENCE);
+    for round in 1_u32.. {
+        most = most.max(resident_bytes());
+        assert!(most - before < 4.0 * MEMORY as f64, "{before} to {most}");
+        if fs::read_to_string(&log)
+            .unwrap()
+            .contains("needs its memory")
+        {
+            break;
         }
-    });
-    println!("it grew by {} bytes", most - before);
+        assert!(Instant::now() < until, "nobody was evicted");
+        if round.is_multiple_of(10) {
+            unread.push(send(port, requests.as_bytes()));
+        }
+        sleep(Duration::from_millis(200));
+    }
     append(port, "a", &vec![7; 250_000]);
 
     sleep(LONG_PAUSE);
     let (_, text) = eventually("a list fits", || Some(list()).filter(|it| it.0 == 200));
     let listed: Value = text.parse().unwrap();
     assert_eq!(listed["producers"].as_array().unwrap().len(), NAMES);
-    drop(unread);
-    let lines = evictions(&mut testnet, process);
-    assert!(!lines.is_empty());
-    assert!(
-        lines.iter().all(|line| line.contains("memory")),
-        "{lines:?}"
-    );
 }
