@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use twostep_engine::{AppendError, BatchError, ProducerError};
+use twostep_engine::{AppendError, BatchError, ProducerError, SessionPool};
 
 use super::problem::Problem;
 
@@ -33,6 +33,12 @@ impl Failure {
             problem: error.into(),
             next: None,
         }
+    }
+
+    /// See [`Problem::throttled`].
+    pub fn or_throttled(mut self, sessions: &SessionPool) -> Failure {
+        self.reason = self.reason.or(self.problem.throttled(sessions));
+        self
     }
 
     /// See [`Problem::of_append`].

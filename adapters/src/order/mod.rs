@@ -14,6 +14,7 @@ pub(crate) mod consumers;
 mod ends;
 mod failure;
 mod lease;
+mod listing;
 pub(crate) mod metrics;
 mod newest;
 mod outlet;

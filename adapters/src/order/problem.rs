@@ -5,9 +5,11 @@ use axum::http::header::{ACCEPT_ENCODING, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use twostep_engine::__private::quotas::is_throttled;
 use twostep_engine::__private::{ENCODED_BODY, encodes_body};
 use twostep_engine::{
     AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
+    SessionPool,
 };
 
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -68,6 +70,12 @@ impl Problem {
         let is_encoded = self.0 == StatusCode::UNSUPPORTED_MEDIA_TYPE;
         let accepted = is_encoded.then_some([(ACCEPT_ENCODING, "identity")]);
         (self.0, again, accepted, Json(body)).into_response()
+    }
+
+    /// The reason, if the cluster has not answered in time while its leader slows this client.
+    pub fn throttled(&self, sessions: &SessionPool) -> Option<&'static str> {
+        let is_late = self.is_passing() || self.0 == StatusCode::GATEWAY_TIMEOUT;
+        (is_late && is_throttled(sessions.client())).then_some("throttled")
     }
 
     pub fn is_passing(&self) -> bool {

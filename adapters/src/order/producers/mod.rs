@@ -20,6 +20,7 @@ use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 use self::target::{Name, append_head, check_no_parameters};
 use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
 use super::failure::Failure;
+use super::listing::Listing;
 use super::problem::{IDEMPOTENCY_KEY, Problem};
 use super::shared::Order;
 
@@ -74,11 +75,19 @@ pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
     }
 }
 
-async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Listing, Failure> {
     check_no_parameters(&request.uri)?;
-    let states = Names::of(&order.sessions).list().await?;
-    let producers = Vec::from_iter(states.iter().map(|state| describe(&order, state)));
-    Ok(Json(json!({"producers": producers})))
+    let _turn = order.turn_for_large_read().await?;
+    let mut listing = Listing::new("producers", &request);
+    let mut after = String::new();
+    loop {
+        let mut page = Names::of(&order.sessions).page_after(&after).await?;
+        listing.extend(page.iter().map(|state| describe(&order, state)))?;
+        match page.pop() {
+            Some(last) => after = last.name,
+            None => return Ok(listing),
+        }
+    }
 }
 
 async fn show(
@@ -190,7 +199,8 @@ async fn produce(
     let began = Instant::now();
     let _passed_on = pass_on(request)?;
     let ended = order.sequencer.append(head, operations).await;
-    let produced = ended.ok_or_else(Problem::ending)??;
+    let produced = ended.ok_or_else(Problem::ending)?;
+    let produced = produced.map_err(|error| Failure::from(error).or_throttled(&order.sessions))?;
     count(
         order,
         began,
