@@ -16,6 +16,7 @@ import gateway
 import kafka
 import lasting
 import loads
+import neighbours
 import ordering
 import peers
 import pieces
@@ -34,6 +35,7 @@ TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "main": ("calls of the key-value store", loads.main),
     "loads": ("flags", loads.others),
     "modes": ("flags", loads.modes),
+    "neighbours": ("load", neighbours.figures),
     "links": ("flags", peers.slow_links),
     "peers": ("system, and calls in flight", peers.on_loopback),
     "peers-links": ("system, and links", peers.on_slow_links),

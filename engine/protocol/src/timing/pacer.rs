@@ -152,13 +152,10 @@ impl Pacer {
         self.is_on_lan = Some(was_on_lan && (is_short(newest) || stays));
     }
 
-    /// What a leader allows one of its `active` clients, if `waiting` bytes wait. At first all `listed`
-    /// clients may begin together.
-    pub(crate) fn share(&self, waiting: usize, active: usize, listed: usize) -> u64 {
-        let first = self
-            .window
-            .at_start((FULL_BYTES_PER_NODE / listed.max(1)) as u64);
-        first.max(self.window.bytes_of_clients(waiting as u64) / active.max(1) as u64)
+    /// The least that a leader grants at first, so that all `listed` clients may begin together.
+    pub(crate) fn first_grant(&self, listed: usize) -> u64 {
+        self.window
+            .at_start((FULL_BYTES_PER_NODE / listed.max(1)) as u64)
     }
 
     /// The leader allows its client this many bytes in flight. `u32::MAX` ends its grant.

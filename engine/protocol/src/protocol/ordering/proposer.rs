@@ -19,6 +19,7 @@ use crate::machine::Refusal;
 use crate::message::batch::{Authenticator, Batch, Bundle};
 use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
+use crate::protocol::ordering::grants::Grants;
 use crate::protocol::ordering::spacing::Spacing;
 use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
 use crate::protocol::round_trips::RoundTrips;
@@ -36,6 +37,7 @@ const COSTLY_WINDOWS: u64 = 4;
 #[derive(Debug)]
 pub struct Proposer {
     waiting: WaitingBundles,
+    grants: Grants,
     /// The bundles of the next batch. It keeps its memory.
     next: VecDeque<Waiting>,
     proposed: Decree,
@@ -85,6 +87,7 @@ impl Proposer {
     pub(crate) fn among(nodes: usize, window: u64, t0: Duration) -> Proposer {
         Proposer {
             waiting: WaitingBundles::default(),
+            grants: Grants::default(),
             next: VecDeque::new(),
             proposed: Decree::NONE,
             began_above: Decree::NONE,
@@ -201,8 +204,8 @@ impl Proposer {
     /// A client gets no turn while its next bundle would bring its unmetered bytes above `bytes`. One
     /// bundle may always go alone. This holds only while there is a default credit.
     #[allow(dead_code)]
-    pub(crate) fn set_credit(&mut self, client: ClientId, bytes: u64, now: Time) {
-        self.waiting.set_credit(client, bytes, now);
+    pub(crate) fn set_credit(&mut self, client: ClientId, bytes: u64, _now: Time) {
+        self.waiting.set_credit(client, bytes);
     }
 
     /// The credit of the clients that have none of their own. It outlasts a regency. None ends the
@@ -214,8 +217,8 @@ impl Proposer {
 
     /// The gate has seen what became of so many bytes of a client's bundles.
     #[allow(dead_code)]
-    pub(crate) fn on_metered(&mut self, client: ClientId, bytes: u64, now: Time) {
-        self.waiting.on_metered(client, bytes, now);
+    pub(crate) fn on_metered(&mut self, client: ClientId, bytes: u64, _now: Time) {
+        self.waiting.on_metered(client, bytes);
     }
 
     /// The bytes of a client's bundles that it has proposed in this regency, and that are not metered.
@@ -301,6 +304,7 @@ impl Proposer {
     pub(crate) fn on_round_trip(&mut self, trips: &RoundTrips) {
         self.shards.near = !trips.is_distant();
         if let Some(took) = trips.to_quorum().zip(trips.newest_to_quorum()) {
+            self.waiting.on_ping(took.0);
             self.pacer.on_pings(took.into(), self.shards.near);
         }
     }
@@ -340,14 +344,16 @@ impl Proposer {
         now: Time,
     ) -> Option<u32> {
         if self.pacer.is_on_lan == Some(true) {
-            return self.waiting.ends_grant(client).then_some(u32::MAX);
+            return self.grants.end(client).then_some(u32::MAX);
         }
         let every = self.pacer.window.expected();
-        if !self.waiting.grants(client, every, now) {
+        if !self.grants.take_due(client, every, now) {
             return None;
         }
-        let ready = self.waiting.ready_bytes();
-        let bytes = self.pacer.share(ready, self.waiting.active(), listed());
+        let (waiting, window) = (&self.waiting, &self.pacer.window);
+        let total = window.bytes_of_clients(waiting.ready_bytes() as u64);
+        let part = (self.grants).part_of(total, waiting.active(), waiting.loads(), every, now);
+        let bytes = part.max(self.pacer.first_grant(listed()));
         Some(u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 
@@ -382,6 +388,7 @@ impl Proposer {
         let credit = self.waiting.default_credit();
         self.waiting = WaitingBundles::default();
         self.waiting.set_default_credit(credit);
+        self.grants = Grants::default();
         self.seen.clear();
         self.resend = Earliest::default();
         self.pacer.window.clear();
@@ -441,10 +448,7 @@ impl Proposer {
     }
 
     pub fn deadline(&self) -> Option<Time> {
-        earlier(
-            earlier(self.resend.at(), self.waiting.deadline()),
-            self.next_at,
-        )
+        earlier(self.resend.at(), self.next_at)
     }
 
     /// Calls `send` with each proposal that is due, except for those up to `done`. It returns how many

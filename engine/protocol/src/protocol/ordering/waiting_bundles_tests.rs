@@ -1,5 +1,6 @@
 use super::*;
 use crate::message::batch::{Request, RequestKind};
+use crate::protocol::ordering::shares::{BUNDLE_COST, DEMAND_LASTS};
 use crate::protocol::testing::bare_bundle;
 use crate::types::{Seq, SessionId};
 
@@ -8,16 +9,16 @@ const BOB: ClientId = ClientId([2; 16]);
 const CAROL: ClientId = ClientId([3; 16]);
 const BODY: usize = 1 << 20;
 
-/// A bundle of requests with this many bytes each.
+/// A bundle of calls with this many bytes each.
 fn bundle(client: ClientId, seq: u64, requests: usize, bytes: usize) -> Bundle {
     static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
-    let request = Request {
+    let request = |number| Request {
         kind: RequestKind::Operation,
         session: SessionId::NONE,
-        seq: Seq(seq),
+        seq: Seq(seq + number),
         operation: &ZEROS[..bytes],
     };
-    bare_bundle(client, std::iter::repeat_n(request, requests))
+    bare_bundle(client, (0..requests as u64).map(request))
 }
 
 impl WaitingBundles {
@@ -39,58 +40,103 @@ impl WaitingBundles {
     }
 }
 
-/// How many bundles BOB gets through in a second, if he sends the next one after the reply to
-/// the last. `greedy` always waits as well. The cluster handles decrees one after the other, at
-/// 256 bytes of cost per microsecond, and answers after `way` at best.
-fn served(greedy: Option<&Bundle>, way: Duration) -> usize {
+/// What happened in a second beside a flood.
+#[derive(Debug)]
+struct Second {
+    /// The longest time from a bundle of BOB to its reply.
+    longest: Duration,
+    /// The cost that was proposed for the floods.
+    flood_cost: usize,
+}
+
+/// BOB sends a small bundle after the reply to the last. The `floods` always have bundles waiting. The
+/// cluster handles decrees one after the other, at 256 bytes of cost per microsecond, and answers
+/// after `way` at best.
+fn second_beside(floods: &[Bundle], way: Duration) -> Second {
     let (mut waiting, tuning) = (WaitingBundles::default(), Tuning::default());
-    let (mut now, mut free_at, mut served) = (Time(0), Time(0), 0);
+    let (mut now, mut free_at, mut sent_at) = (Time(0), Time(0), Time(0));
+    let (mut longest, mut flood_cost) = (Duration::ZERO, 0);
     let mut open = VecDeque::new();
     let mut proposed = Decree::NONE;
-    let bob = bundle(BOB, 0, 500, 64);
+    let bob = bundle(BOB, 0, 1, 64);
     waiting.add(bob.clone(), false, now, &tuning).unwrap();
     while now < Time(1_000_000_000) {
-        let mut more = || greedy.map(|one| waiting.add(one.clone(), false, now, &tuning));
-        (0..64).take_while(|_| more() == Some(Ok(()))).count();
+        // The floods begin when the leader has timed one small decree.
+        for flood in floods.iter().filter(|_| proposed > Decree::NONE) {
+            let mut more = || waiting.add(flood.clone(), false, now, &tuning);
+            (0..64).take_while(|_| more().is_ok()).count();
+        }
         let mut batch = VecDeque::new();
-        while open.len() < 16 {
-            waiting.take(proposed.next(), now, BODY, &mut batch);
-            if batch.is_empty() {
-                break;
-            }
+        while open.len() < 16 && waiting.has_turns() {
             proposed = proposed.next();
+            waiting.take(proposed, now, BODY, &mut batch);
             let cost: usize = batch.iter().map(|one| one.cost).sum();
             let has_bob = batch.drain(..).any(|one| one.bundle.view().client == BOB);
+            flood_cost += cost - usize::from(has_bob) * cost_of(&bob);
             free_at = free_at.max(now) + Duration::from_micros(cost as u64 / 256);
             open.push_back((free_at + way, proposed, has_bob));
         }
-        let next = open.front().map(|(at, ..)| *at);
-        now = next.into_iter().chain(waiting.deadline()).min().unwrap();
-        while let Some((_, decree, has_bob)) = open.pop_front_if(|(at, ..)| *at <= now) {
-            waiting.on_progress(decree, now);
-            if has_bob {
-                served += 1;
-                waiting.add(bob.clone(), false, now, &tuning).unwrap();
-            }
+        let (at, decree, has_bob) = open.pop_front().expect("the leader never idles");
+        now = at;
+        waiting.on_progress(decree, now);
+        if has_bob {
+            longest = longest.max(now.since(sent_at));
+            sent_at = now;
+            waiting.add(bob.clone(), false, now, &tuning).unwrap();
         }
-        waiting.on_progress(Decree::NONE, now);
     }
-    served
+    Second {
+        longest,
+        flood_cost,
+    }
 }
 
 #[test]
-fn a_client_keeps_a_third_of_its_throughput_beside_any_greedy_one() {
-    for way in [Duration::from_micros(300), Duration::from_millis(50)] {
-        let alone = served(None, way);
-        for (requests, bytes) in [(1, 0), (1000, 0), (4, 255 << 10), (1, 10_000)] {
-            let greedy = bundle(GREEDY, 0, requests, bytes);
-            let beside = served(Some(&greedy), way);
-            assert!(
-                beside * 3 >= alone,
-                "{requests} requests of {bytes} bytes: {beside} of {alone} bundles"
-            );
-        }
+fn a_light_client_waits_for_one_large_bundle_and_the_leader_never_idles() {
+    let way = Duration::from_micros(300);
+    for flooders in [1, 3] {
+        let flood = |number: u8| bundle(ClientId([10 + number; 16]), 0, 4, 255 << 10);
+        let second = second_beside(&Vec::from_iter((0..flooders).map(flood)), way);
+        // The cluster needs 4.2 ms for one of them.
+        assert!(second.longest < Duration::from_millis(5), "{second:?}");
+        assert!(second.flood_cost > 256_000_000 / 10 * 9, "{second:?}");
     }
+}
+
+#[test]
+fn tiny_bundles_and_tiny_calls_gain_nothing() {
+    for (requests, bytes) in [(1, 0), (1000, 0), (1, 10_000)] {
+        let flood = bundle(GREEDY, 0, requests, bytes);
+        let second = second_beside(&[flood], Duration::from_micros(300));
+        assert!(second.longest < Duration::from_millis(3), "{second:?}");
+    }
+}
+
+#[test]
+fn distant_nodes_cost_a_flood_beside_a_light_client_no_throughput() {
+    let flood = bundle(GREEDY, 0, 4, 255 << 10);
+    let second = second_beside(&[flood], Duration::from_millis(20));
+    assert!(second.flood_cost > 256_000_000 / 10 * 8, "{second:?}");
+}
+
+#[test]
+fn a_batch_of_appends_costs_as_much_as_one_call() {
+    let member = Request {
+        kind: RequestKind::Operation,
+        session: SessionId::NONE,
+        seq: Seq(0),
+        operation: &[0; 64],
+    };
+    let head = Request {
+        kind: RequestKind::Admin,
+        session: SessionId::new(1, 0),
+        seq: Seq(7),
+        ..member
+    };
+    let beyond_bytes = |bundle: Bundle| cost_of(&bundle) - bundle.len();
+    let batch = bare_bundle(BOB, [head].into_iter().chain([member; 1000]));
+    assert_eq!(beyond_bytes(batch), beyond_bytes(bundle(BOB, 0, 1, 64)));
+    assert!(beyond_bytes(bundle(BOB, 0, 1000, 64)) > 256_000);
 }
 
 #[test]
@@ -136,40 +182,61 @@ fn there_is_always_room_for_one_more_client() {
 }
 
 #[test]
-fn a_lone_client_has_no_share_and_another_one_gives_it_one() {
+fn a_light_client_bounds_a_flood_only_while_it_is_around() {
     let mut waiting = WaitingBundles::default();
     while waiting.put(GREEDY, 0, 200 << 10).is_ok() {}
     let full = |waiting: &mut WaitingBundles, decree| waiting.next(decree, Time(0)).len() == 5;
     assert!((1..=16).all(|decree| full(&mut waiting, decree)));
     waiting.on_progress(Decree(15), Time(1000));
     waiting.put(BOB, 7, 0).unwrap();
-    assert_eq!(waiting.next(17, Time(1000))[0], (BOB, 7));
-    // It rests as long as the acknowledgement took.
-    assert_eq!(waiting.deadline(), None);
-    waiting.on_progress(Decree(17), Time(5000));
-    let end = waiting.deadline().expect("it rests");
-    assert_eq!(end, Time(10_000));
-    assert_eq!(waiting.next(18, Time(9999)), []);
-    waiting.on_progress(Decree(17), end);
-    assert!(!waiting.next(18, end).is_empty());
-    let outage = Duration::from_secs(3);
-    waiting.on_progress(Decree(18), end + outage);
-    assert_eq!(waiting.deadline(), Some(end + outage + REST_MAX));
+    assert_eq!(waiting.next(17, Time(1000)), [(BOB, 7)]);
+    // Its demand counts however long its call takes.
+    let answered = Time(0) + DEMAND_LASTS * 3;
+    waiting.on_progress(Decree(16), answered);
+    assert_eq!(waiting.next(18, answered).len(), 1);
+    waiting.on_progress(Decree(18), answered);
+    assert_eq!(waiting.next(19, answered).len(), 1);
+    waiting.on_progress(Decree(18), answered + DEMAND_LASTS);
+    assert!(!waiting.has_turns());
+    waiting.on_progress(Decree(18), answered + DEMAND_LASTS * 2);
+    assert!(full(&mut waiting, 20));
 }
 
 #[test]
-fn heavy_clients_do_not_rest_together() {
-    let (mut waiting, now) = (WaitingBundles::default(), Time(1000));
-    for seq in 0..10 {
+fn a_flood_has_as_much_in_flight_as_its_neighbour_asks_for() {
+    let mut waiting = WaitingBundles::default();
+    (0..100).for_each(|seq| waiting.put(GREEDY, seq, 200 << 10).unwrap());
+    (0..10).for_each(|seq| waiting.put(BOB, seq, 200 << 10).unwrap());
+    let all = Vec::from_iter((1..=16).flat_map(|decree| waiting.next(decree, Time(0))));
+    let of = |client| all.iter().filter(|(one, _)| *one == client).count();
+    assert_eq!((of(GREEDY), of(BOB)), (10, 10));
+}
+
+#[test]
+fn the_share_grows_with_a_route_that_has_become_longer() {
+    let mut waiting = WaitingBundles::default();
+    waiting.put(BOB, 0, 0).unwrap();
+    waiting.next(1, Time(0));
+    waiting.on_progress(Decree(1), Time(1000));
+    (0..10).for_each(|seq| waiting.put(GREEDY, seq, 200 << 10).unwrap());
+    assert_eq!(waiting.next(2, Time(1000)).len(), 1);
+    waiting.on_ping(Duration::from_millis(20));
+    assert_eq!(waiting.next(3, Time(1000)).len(), 5);
+}
+
+#[test]
+fn floods_take_turns_with_bundles_above_the_share() {
+    let mut waiting = WaitingBundles::default();
+    waiting.put(BOB, 0, 0).unwrap();
+    waiting.next(1, Time(0));
+    for seq in 0..3 {
         waiting.put(GREEDY, seq, 200 << 10).unwrap();
-        waiting.put(BOB, seq, 200 << 10).unwrap();
+        waiting.put(CAROL, seq, 200 << 10).unwrap();
     }
-    let first = waiting.next(1, Time(0)).len() + waiting.next(2, Time(0)).len();
-    assert_eq!((first, waiting.next(3, Time(0)).len()), (4, 0));
-    waiting.on_progress(Decree(2), now);
-    let next = waiting.next(3, now);
-    assert!(next.iter().all(|(client, _)| *client == next[0].0));
-    assert_eq!(next.len(), 2, "one of them goes on");
+    for (decree, client) in (2..).zip([GREEDY, CAROL, GREEDY, CAROL]) {
+        assert_eq!(waiting.next(decree, Time(0)), [(client, decree / 2 - 1)]);
+        waiting.on_progress(Decree(decree), Time(0));
+    }
 }
 
 #[test]
@@ -232,21 +299,21 @@ fn a_client_without_credit_waits_for_the_gate_and_holds_up_nobody() {
     assert_eq!(waiting.ready_bytes(), 0);
     waiting.put(BOB, 7, 0).unwrap();
     assert_eq!(waiting.next(2, Time(0)), [(BOB, 7)]);
-    waiting.on_metered(GREEDY, len - 1, Time(0));
+    waiting.on_metered(GREEDY, len - 1);
     assert!(!waiting.has_turns());
-    waiting.on_metered(GREEDY, 1, Time(0));
+    waiting.on_metered(GREEDY, 1);
     assert_eq!(waiting.next(3, Time(0)), [(GREEDY, 2)]);
-    waiting.set_credit(GREEDY, 3 * len, Time(0));
+    waiting.set_credit(GREEDY, 3 * len);
     assert_eq!(waiting.next(4, Time(0)), [(GREEDY, 3)]);
 }
 
 #[test]
 fn one_bundle_may_always_go_alone() {
     let (mut waiting, _) = with_credit_for_two();
-    waiting.set_credit(GREEDY, 0, Time(0));
+    waiting.set_credit(GREEDY, 0);
     for seq in 0..4 {
         assert_eq!(waiting.next(seq + 1, Time(0)), [(GREEDY, seq)]);
-        waiting.on_metered(GREEDY, u64::MAX, Time(0));
+        waiting.on_metered(GREEDY, u64::MAX);
     }
 }
 
@@ -255,7 +322,7 @@ fn urgent_retries_need_credit_too() {
     let (mut waiting, len) = with_credit_for_two();
     waiting.retries_first = true;
     waiting.next(1, Time(0));
-    waiting.on_metered(GREEDY, len, Time(0));
+    waiting.on_metered(GREEDY, len);
     assert!(waiting.has_turns());
     let (retry, tuning) = (bundle(GREEDY, 9, 1, 101), Tuning::default());
     waiting.add(retry, true, Time(0), &tuning).unwrap();
@@ -268,7 +335,7 @@ fn urgent_retries_need_credit_too() {
 #[test]
 fn without_a_default_credit_nothing_is_metered() {
     let (mut waiting, _) = with_credit_for_two();
-    waiting.set_credit(GREEDY, 0, Time(0));
+    waiting.set_credit(GREEDY, 0);
     assert_eq!(waiting.next(1, Time(0)).len(), 1);
     waiting.set_default_credit(None);
     assert_eq!(waiting.next(2, Time(0)).len(), 3);
