@@ -18,7 +18,7 @@ pub(super) const BUNDLE_COST: usize = 16 << 10;
 const CALL_COST: usize = 256;
 
 /// The least share, in bytes by cost, and how much more for each microsecond that an acknowledgement
-/// needs. So distant nodes cost no throughput.
+/// needs. So a client still gets up to 256 MB/s among distant nodes.
 const SHARE_MIN: usize = 128 << 10;
 const SHARE_PER_US: usize = 256;
 

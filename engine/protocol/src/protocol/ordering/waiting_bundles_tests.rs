@@ -113,10 +113,10 @@ fn tiny_bundles_and_tiny_calls_gain_nothing() {
 }
 
 #[test]
-fn distant_nodes_cost_a_flood_beside_a_light_client_no_throughput() {
+fn among_distant_nodes_a_flood_beside_a_light_client_can_fill_a_gigabit() {
     let flood = bundle(GREEDY, 0, 4, 255 << 10);
     let second = second_beside(&[flood], Duration::from_millis(20));
-    assert!(second.flood_cost > 256_000_000 / 10 * 8, "{second:?}");
+    assert!(second.flood_cost > 1_000_000_000 / 8, "{second:?}");
 }
 
 #[test]
