@@ -88,7 +88,7 @@ impl Ledger {
                 continue;
             };
             if own_above.is_some_and(|top| top < usage.decree) {
-                proposer.on_metered(client, usage.length_bytes, now);
+                proposer.on_metered(client, usage.length_bytes);
             }
             if takes_bundles {
                 self.throttle.limit_flight(client, proposer, waiting, turn);

@@ -111,7 +111,7 @@ impl Throttle {
         turn: &Turn<'_>,
     ) {
         let headroom = self.headroom(client, turn.now);
-        proposer.set_credit(client, headroom.max(0).cast_unsigned(), turn.now);
+        proposer.set_credit(client, headroom.max(0).cast_unsigned());
         if headroom >= self.allowances.lookups_below() || self.holds(client) {
             return;
         }
@@ -197,7 +197,7 @@ impl Throttle {
         let held = self.held.remove(&client).expect("the client is held");
         self.held_bytes -= held.bytes;
         let headroom = self.headroom(client, turn.now);
-        proposer.set_credit(client, headroom.cast_unsigned(), turn.now);
+        proposer.set_credit(client, headroom.cast_unsigned());
         for (relayer, bundle) in held.into_bundles() {
             match relayer {
                 Some(relayer) => self.released.push((relayer, bundle)),
