@@ -1,0 +1,81 @@
+"""Plays a scene on real processes, and judges it. Needs root, iproute2 and Prometheus.
+
+The exit status is 0 if the scene is right. Otherwise its logs are kept.
+"""
+
+import argparse
+import asyncio
+import gc
+import random
+import resource
+import shutil
+import sys
+from pathlib import Path
+
+from . import judge, limits, network, ordinary, peak, report, sandbox
+from .cluster import MACHINES
+from .history import History, Kind
+from .organisations import ALL_LIGHT_BYTES_PER_S
+from .processes import Mishap
+from .stage import Setting
+
+DEFAULT_SECONDS = {"links": 1800, "loopback": 1800, "limits": 300}
+EVENTS = {kind.name.lower(): kind for kind in Kind}
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python3 -m day", description=__doc__)
+    add = parser.add_argument
+    add("scene", choices=DEFAULT_SECONDS, help="the day on links of 10 ms and 50 Mbit/s, the day on loopback, or a client at every limit")
+    add("--program", default="twostep", help="the program to test [default: twostep in PATH]")
+    add("--seconds", type=int, help="how long to play; each event happens at least once [default: 1800; limits: 300]")
+    add("--seed", type=int, default=random.randrange(10**6), help="draws the operations and the nodes that stop, but not the timing")
+    add("--rate", type=float, metavar="MB/S", help="append at this rate, and take it for 40 %% of the peak [default: measure the peak]")
+    add("--events", nargs="+", choices=EVENTS, default=list(EVENTS), help="play only these events")
+    add("--keep-logs", action="store_true", help="keep the logs even if the scene is right")
+    options = parser.parse_args()
+    for program in options.program, "prometheus", "ip", "tc":
+        if not shutil.which(program):
+            parser.error(f"there is no program {program}")
+    if options.seconds is not None and options.seconds < 1:
+        parser.error("--seconds must be at least 1")
+    if options.rate is not None:
+        if not options.rate * 1e6 > ALL_LIGHT_BYTES_PER_S:
+            parser.error(f"--rate must exceed that of the light producers, {ALL_LIGHT_BYTES_PER_S / 1e6} MB/s")
+        if options.scene == "links" and options.rate * 1e6 >= network.LINK_BYTES_PER_S:
+            parser.error(f"--rate must be below that of the links, {network.LINK_BYTES_PER_S / 1e6} MB/s")
+    return options
+
+
+async def play(options: argparse.Namespace, setting: Setting) -> History:
+    seconds = options.seconds or DEFAULT_SECONDS[options.scene]
+    if options.scene == "limits":
+        return await limits.play(setting, seconds)
+    highest = options.rate * 1e6 / ordinary.SHARE_OF_PEAK if options.rate else await peak.measure(setting)
+    if ordinary.SHARE_OF_PEAK * highest <= ALL_LIGHT_BYTES_PER_S:
+        raise Mishap("the light producers alone need more than 40 % of the peak")
+    return await ordinary.play(setting, highest, seconds, [EVENTS[name] for name in options.events])
+
+
+def main() -> int:
+    options = parse()
+    directory = sandbox.enter(options.keep_logs)
+    print(f"scene {options.scene}, seed {options.seed}", flush=True)
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    # A full collection of the history would pause the light producers, and count as their latency.
+    gc.set_threshold(10_000, 10, 1 << 30)
+    machines = network.links(MACHINES) if options.scene == "links" else network.loopback(MACHINES)
+    program = Path(shutil.which(options.program) or options.program).resolve()
+    try:
+        history = asyncio.run(play(options, Setting(program, machines, directory, options.seed)))
+    except Mishap as mishap:
+        print(f"the peak could not be measured: {mishap}\nWRONG")
+        return 1
+    findings = judge.findings(history)
+    print(*report.figures(history), *report.verdict(findings), sep="\n")
+    return 1 if findings else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,172 @@
+"""What the users and the operators of a scene saw. Times are seconds of the monotonic clock."""
+
+import zlib
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NamedTuple
+
+
+class Place(NamedTuple):
+    decree: int
+    position: int
+
+    def __repr__(self) -> str:
+        return f"{self.decree}.{self.position}"
+
+    @staticmethod
+    def of(cursor: str) -> "Place":
+        decree, position = cursor.rpartition("-")[2].split(".")
+        return Place(int(decree), int(position))
+
+
+class Content(NamedTuple):
+    """Stands for the bytes of an operation."""
+
+    size: int
+    crc: int
+
+    @staticmethod
+    def of(operation: bytes) -> "Content":
+        return Content(len(operation), zlib.crc32(operation))
+
+
+@dataclass(slots=True)
+class Append:
+    """One operation or batch, with all its attempts."""
+
+    organisation: str
+    writer: str
+    contents: list[Content]
+    due: float
+    key: str | None = None
+    sequence: int | None = None
+    # Its key was acknowledged before.
+    is_repeat: bool = False
+    attempts: int = 0
+    # These three describe the acknowledgement, if there was one.
+    place: Place | None = None
+    acknowledged: float = 0.0
+    was_called_repeat: bool = False
+
+    @property
+    def size(self) -> int:
+        return sum(content.size for content in self.contents)
+
+
+class Failure(NamedTuple):
+    """An attempt that did not get status 200. Status 0 is a broken connection."""
+
+    at: float
+    organisation: str
+    request: str
+    status: int
+    reason: str
+    text: str
+
+
+class Sighting(NamedTuple):
+    """An operation in a stream. `stream_crc` covers all bytes of the stream up to its end."""
+
+    place: Place
+    client: str
+    content: Content
+    time_ns: int
+    stream_crc: int
+
+
+class Checkpoint(NamedTuple):
+    """How far a consumer that parses no operations has read."""
+
+    place: Place
+    stream_crc: int
+
+
+class Incident(NamedTuple):
+    at: float
+    text: str
+
+
+@dataclass
+class Reading:
+    """What one reader saw. It has sightings or checkpoints."""
+
+    name: str
+    # It asked for the operations after this place.
+    start: Place
+    # Whether it read from before the first append until after the last one.
+    is_whole: bool = True
+    sightings: list[Sighting] = field(default_factory=list)
+    checkpoints: list[Checkpoint] = field(default_factory=list)
+    cut_offs: list[Incident] = field(default_factory=list)
+    commits: int = 0
+    failures: list[Failure] = field(default_factory=list)
+
+
+class Kind(Enum):
+    BURST = "burst"
+    REPEAT = "repeated import"
+    OUTAGE = "node down"
+    RESTART = "rolling restart"
+    BACKUP = "backup"
+    REPLACEMENT = "replacement"
+    SLOW = "slow consumer"
+
+
+class Event(NamedTuple):
+    kind: Kind
+    began: float
+    ended: float
+
+
+class Lag(NamedTuple):
+    who: str
+    began: float
+    # None if the scene gave up waiting.
+    ended: float | None
+    backlog_bytes: int
+    spare_bytes_per_s: float
+
+
+class Outage(NamedTuple):
+    """From when the scene stopped a node until it started that node or its successor."""
+
+    node: int
+    began: float
+    ended: float
+
+
+class Alert(NamedTuple):
+    """An alert began to fire. `node` is the node that it is about, if any."""
+
+    at: float
+    name: str
+    node: int | None
+    summary: str
+
+
+@dataclass
+class History:
+    began: float = 0.0
+    ended: float = 0.0
+    appends: list[Append] = field(default_factory=list)
+    failures: list[Failure] = field(default_factory=list)
+    # The first is a replica's.
+    readings: list[Reading] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
+    lags: list[Lag] = field(default_factory=list)
+    outages: list[Outage] = field(default_factory=list)
+    repairs_s: list[float] = field(default_factory=list)
+    leader_changes: list[Incident] = field(default_factory=list)
+    alerts: list[Alert] = field(default_factory=list)
+    punishments: list[Incident] = field(default_factory=list)
+    # A command failed, a process ended by itself, or a wait did not end.
+    mishaps: list[Incident] = field(default_factory=list)
+    retention_s: float = 0.0
+    # When the oldest decree that the nodes serve rose.
+    expiries: list[float] = field(default_factory=list)
+    # This organisation uses all limits, so it may be told to wait.
+    demanding: str | None = None
+    # Its requests that had no success for too long.
+    starvations: list[Incident] = field(default_factory=list)
+    # It also appends operations of this size with a command that records no places.
+    unrecorded_size: int | None = None

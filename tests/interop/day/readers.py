@@ -1,0 +1,185 @@
+"""The applications that follow the order: named consumers and replicas."""
+
+import asyncio
+import base64
+import json
+import socket
+import time
+import zlib
+from urllib.parse import quote
+
+from .history import Checkpoint, Content, Failure, Incident, Place, Reading, Sighting
+from .web import Connection, Endpoint
+
+# A reader takes what has arrived this often. Waking a hundred readers for each decree would cost a core.
+POLL_S = 0.1
+SO_RCVBUFFORCE = 33
+BUFFER = memoryview(bytearray(1 << 20))
+OPERATION = b'{"cursor":"'
+OPERATIONS_PER_DIGEST = 100
+
+
+class CutOff(Exception):
+    pass
+
+
+class Stream:
+    """`GET /order`. With HTTP/1.0, the gateway sends the lines without the frames of chunks."""
+
+    def __init__(self, gateway: Endpoint, cursor: str, buffer_bytes: int | None) -> None:
+        self._socket = socket.socket()
+        if buffer_bytes:
+            self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, buffer_bytes)
+        self._socket.connect((gateway.host, gateway.port))
+        self._socket.sendall(gateway.head(f"GET /order?from={cursor} HTTP/1.0"))
+        self._socket.setblocking(False)
+        self._has_head = False
+        self._rest = b""
+        self.is_drained = True
+
+    def lines(self, bytes_max: int) -> bytes:
+        """The whole lines that have arrived."""
+        try:
+            count = self._socket.recv_into(BUFFER, bytes_max)
+        except BlockingIOError:
+            self.is_drained = True
+            return b""
+        if not count:
+            raise CutOff(f"the stream ended after {self._rest[-200:]!r}")
+        self.is_drained = count < bytes_max
+        data = self._rest + BUFFER[:count]
+        if not self._has_head:
+            head, separator, body = data.partition(b"\r\n\r\n")
+            if not separator:
+                self._rest = data
+                return b""
+            if head[9:12] != b"200":
+                raise CutOff(f"status {head[9:12].decode()}: {body[:300]!r}")
+            self._has_head = True
+            data = body
+        end = data.rfind(b"\n") + 1
+        self._rest = data[end:]
+        return data[:end]
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+class Consumer:
+    """Reads every byte, but parses only the last cursor. The judge compares a checksum of the rest."""
+
+    # Without a large buffer, the pauses between polls would limit the rate.
+    buffer_bytes: int | None = 4 << 20
+
+    def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str) -> None:
+        self.reading = Reading(f"{name[-24:]} of {organisation}", Place.of(cursor))
+        self.cursor = cursor
+        self._organisation = organisation
+        self._gateway = gateway
+        self._path = f"/order/consumers/{quote(name, safe='')}"
+        self._connection = Connection(gateway)
+        self._crc = 0
+
+    async def follow(self) -> None:
+        """Resumes after a cut-off, so that the judge still sees the rest of the order."""
+        while True:
+            try:
+                stream = Stream(self._gateway, self.cursor, self.buffer_bytes)
+                try:
+                    await self._read(stream)
+                finally:
+                    stream.close()
+            except (CutOff, OSError) as error:
+                self.reading.cut_offs.append(Incident(time.monotonic(), str(error)))
+                await asyncio.sleep(1)
+
+    async def commit_each_second(self, phase_s: float) -> None:
+        due = time.monotonic() + phase_s
+        while True:
+            await asyncio.sleep(max(0, due - time.monotonic()))
+            due = max(due + 1, time.monotonic())
+            self.checkpoint()
+            answer = await self._connection.ask("PUT", self._path, json.dumps(self._commit()).encode())
+            if answer.status == 200:
+                self.reading.commits += 1
+            else:
+                self.reading.failures.append(Failure(time.monotonic(), self._organisation, "commit", answer.status, answer.reason, answer.text))
+
+    def checkpoint(self) -> None:
+        if (place := Place.of(self.cursor)) != self.reading.start:
+            self.reading.checkpoints.append(Checkpoint(place, self._crc))
+
+    async def _read(self, stream: Stream) -> None:
+        while True:
+            self._take(stream.lines(len(BUFFER)))
+            await asyncio.sleep(POLL_S if stream.is_drained else 0)
+
+    def _take(self, lines: bytes) -> None:
+        if not lines:
+            return
+        last = lines.rfind(b"\n", 0, -1) + 1
+        if not lines.startswith(OPERATION, last):
+            raise CutOff(lines[last : last + 300].decode().strip())
+        self._apply(lines)
+        start = last + len(OPERATION)
+        self.cursor = lines[start : lines.index(b'"', start)].decode()
+
+    def _apply(self, lines: bytes) -> None:
+        self._crc = zlib.crc32(lines, self._crc)
+
+    def _commit(self) -> dict[str, str]:
+        return {"cursor": self.cursor}
+
+
+class Parser(Consumer):
+    """Decodes each operation."""
+
+    def checkpoint(self) -> None:
+        """Its sightings say more."""
+
+    def _apply(self, lines: bytes) -> None:
+        for line in lines.splitlines(keepends=True):
+            try:
+                fields = json.loads(line)
+            except ValueError:
+                raise CutOff(f"a malformed line: {line[:100]!r}") from None
+            self._crc = zlib.crc32(line, self._crc)
+            content = Content.of(base64.b64decode(fields["operation_base64"]))
+            place = Place(fields["decree"], fields["index"])
+            self.reading.sightings.append(Sighting(place, fields["client"][:16], content, fields["time_ns"], self._crc))
+            self.cursor = fields["cursor"]
+
+
+class Replica(Parser):
+    """Reports a digest at the same operations as its peers, as docs/consumers.md says."""
+
+    def _commit(self) -> dict[str, str]:
+        sightings = self.reading.sightings
+        count = len(sightings) - len(sightings) % OPERATIONS_PER_DIGEST
+        cluster = self.cursor.rpartition("-")[0]
+        if not count:
+            return {"cursor": f"{cluster}-{self.reading.start.decree}.{self.reading.start.position}"}
+        last = sightings[count - 1]
+        return {"cursor": f"{cluster}-{last.place.decree}.{last.place.position}", "digest": f"{last.stream_crc:08x}"}
+
+
+class SlowConsumer(Parser):
+    """Reads about as much as five small operations a second, and later as fast as it can."""
+
+    SLOW_S = 45
+    SIP_BYTES = 400
+    SIP_S = 0.2
+    buffer_bytes = None
+
+    def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str, slow_until: float) -> None:
+        super().__init__(organisation, name, gateway, cursor)
+        self.reading.is_whole = False
+        self._slow_until = slow_until
+
+    async def _read(self, stream: Stream) -> None:
+        while time.monotonic() < self._slow_until:
+            self._take(stream.lines(self.SIP_BYTES))
+            await asyncio.sleep(self.SIP_S)
+        while True:
+            self._take(stream.lines(len(BUFFER)))
+            await asyncio.sleep(0.002 if stream.is_drained else 0)

@@ -1,0 +1,50 @@
+"""The figures and the verdict of a scene, as text."""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from .history import History
+from .judge import all_failures, lag_bound_s, when
+
+EXAMPLES_PER_RULE = 4
+
+
+def figures(history: History) -> Iterator[str]:
+    seconds = history.ended - history.began
+    done = [append for append in history.appends if append.place]
+    new = [append for append in done if not append.is_repeat]
+    operations = sum(len(append.contents) for append in new)
+    yield (
+        f"appended: {operations:,} operations in {seconds:.0f} s, {sum(one.size for one in new) / seconds / 1e6:.2f} MB/s; "
+        f"{len(done) - len(new):,} repeats; {sum(reading.commits for reading in history.readings) / seconds:.0f} commits/s"
+    )
+    light = [append for append in new if "/light-" in append.writer]
+    groups = {"all the time": light}
+    for event in history.events:
+        groups.setdefault(event.kind.value, []).extend(one for one in light if event.began <= one.due <= event.ended)
+    for name, appends in groups.items():
+        if waits := sorted(1000 * (one.acknowledged - one.due) for one in appends):
+            p50, p99 = waits[len(waits) // 2], waits[len(waits) * 99 // 100]
+            yield f"light producers, {name}: p50 {p50:.1f} ms, p99 {p99:.0f} ms, longest {waits[-1]:.0f} ms"
+    for lag in history.lags:
+        lasted = "did not end" if lag.ended is None else f"{lag.ended - lag.began:.1f} s"
+        yield (
+            f"lag {when(history, lag.began)}: {lag.who}, {lag.backlog_bytes / 1e6:.1f} MB: "
+            f"{lasted}, bound {lag_bound_s(lag):.1f} s"
+        )
+    if history.repairs_s:
+        yield "repairs: " + ", ".join(f"{repair:.0f} s" for repair in history.repairs_s)
+    yield f"changes of the leader: {len(history.leader_changes)}"
+    for change in history.leader_changes:
+        yield f"  {when(history, change.at)}: {change.text}"
+    yield f"alerts: {', '.join(sorted({alert.name for alert in history.alerts})) or 'none'}"
+    refusals = Counter((one.organisation, one.request, one.status, one.reason) for one in all_failures(history))
+    for (organisation, request, status, reason), count in sorted(refusals.items()):
+        yield f"not answered with 200: {count:,} × {request} of {organisation}: {status} {reason}"
+
+
+def verdict(findings: dict[str, list[str]]) -> Iterator[str]:
+    for rule, texts in findings.items():
+        yield f"violated: {rule.replace('_', ' ')} ({len(texts):,} ×)"
+        yield from (f"  {text}" for text in texts[:EXAMPLES_PER_RULE])
+    yield "WRONG" if findings else "RIGHT"

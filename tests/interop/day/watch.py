@@ -1,0 +1,60 @@
+"""Reads the nodes' metrics, and records changes of the leader, punishments and expiries."""
+
+import asyncio
+import re
+import time
+from collections import Counter
+
+from . import web
+from .history import History, Incident
+from .web import Endpoint
+
+PERIOD_S = 1
+PUNISHMENTS = {"rationed_clients": "rations a client", "wasteful_leaders_total": "suspects a leader of waste"}
+NAMES = ["epoch", "regency", "leader", "ready", "executed_decree", "oldest_decree", "order_lacking_decrees", *PUNISHMENTS]
+SAMPLE = re.compile(rf"\ntwostep_({'|'.join(NAMES)})(?:{{[^}}]*}})? (\S+)".encode())
+
+
+async def metrics(ops: Endpoint) -> dict[str, int]:
+    """Empty if the node is down or does not respond."""
+    answer = await web.ask(ops, "GET", "/metrics", timeout_s=5)
+    found: Counter[str] = Counter()
+    for name, value in SAMPLE.findall(answer.body):
+        found[name.decode()] += int(float(value))
+    return dict(found) if "regency" in found else {}
+
+
+class Watch:
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._term: tuple[int, int] | None = None
+        self._oldest = 0
+        self.leader = 0
+
+    async def follow(self, node: int, ops: Endpoint) -> None:
+        before: dict[str, int] = {}
+        while True:
+            if now := await metrics(ops):
+                self._see_leader(now)
+                self._see_expiry(now)
+                for name, text in PUNISHMENTS.items():
+                    if now[name] > before.get(name, 0):
+                        self._history.punishments.append(Incident(time.monotonic(), f"node {node} {text}"))
+                before = now
+            await asyncio.sleep(PERIOD_S)
+
+    def _see_leader(self, now: dict[str, int]) -> None:
+        term = (now["epoch"], now["regency"])
+        if self._term and term <= self._term:
+            return
+        if self._term:
+            text = f"from node {self.leader} to node {now['leader']}, epoch {now['epoch']}, regency {now['regency']}"
+            self._history.leader_changes.append(Incident(time.monotonic(), text))
+        self._term = term
+        self.leader = now["leader"]
+
+    def _see_expiry(self, now: dict[str, int]) -> None:
+        # A node that still fetches the order serves less than the retention keeps.
+        if now["ready"] and not now.get("order_lacking_decrees") and now.get("oldest_decree", 0) > self._oldest:
+            self._oldest = now["oldest_decree"]
+            self._history.expiries.append(time.monotonic())

@@ -1,0 +1,179 @@
+"""The applications that append: light producers, and jobs that import in bulk."""
+
+import asyncio
+import itertools
+import time
+from collections import deque
+from collections.abc import Iterable
+from urllib.parse import quote
+
+from .history import Append, Content, Failure, History, Incident, Place
+from .payloads import Payloads, batch_body
+from .web import Answer, Connection, Endpoint
+
+LIGHT_PRODUCERS = 5
+LIGHT_APPENDS_PER_S = 4
+# The mean of `Payloads.light` is about 660 bytes.
+LIGHT_BYTES_PER_S = LIGHT_PRODUCERS * LIGHT_APPENDS_PER_S * 660
+RETRIED = {0, 408, 502, 503, 504}
+RETRY_PAUSE_S = 0.25
+# A caller that has had no success for this long is shut out.
+STARVED_S = 30
+
+
+class Ledger:
+    """What all writers of a scene share."""
+
+    def __init__(self, history: History, payloads: Payloads) -> None:
+        self.history = history
+        self.payloads = payloads
+        self.newest = Place(0, 0)
+        # When each newest decree was acknowledged.
+        self.progress: deque[tuple[float, int]] = deque(maxlen=10_000)
+        self.is_closing = False
+
+    def acknowledge(self, last: Place) -> None:
+        if last.decree > self.newest.decree:
+            self.progress.append((time.monotonic(), last.decree))
+        self.newest = max(self.newest, last)
+
+    def newest_decree_before(self, moment: float) -> int:
+        return next((decree for at, decree in reversed(self.progress) if at <= moment), 0)
+
+    def bytes_between(self, after_decree: int, last_decree: int) -> int:
+        """The size of the operations that were acknowledged in these decrees."""
+        appends = (one for one in self.history.appends if not one.is_repeat)
+        return sum(one.size for one in appends if one.place and after_decree < one.place.decree <= last_decree)
+
+
+class Caller:
+    """An application with one gateway. It retries as docs/answers.md says, and records each failure."""
+
+    def __init__(self, ledger: Ledger, organisation: str, gateway: Endpoint) -> None:
+        self.ledger = ledger
+        self.organisation = organisation
+        self._gateway = gateway
+        self._idle: list[Connection] = []
+
+    async def call(self, request: str, method: str, path: str, body: bytes = b"", append: Append | None = None) -> Answer | None:
+        """The answer with status 200, or None if the caller has given up."""
+        history = self.ledger.history
+        deadline = time.monotonic() + STARVED_S
+        connection = self._idle.pop() if self._idle else Connection(self._gateway)
+        try:
+            while True:
+                if append:
+                    append.attempts += 1
+                answer = await connection.ask(method, path, body, append.key if append else None)
+                if answer.status == 200:
+                    return answer
+                now = time.monotonic()
+                history.failures.append(Failure(now, self.organisation, request, answer.status, answer.reason, answer.text))
+                if answer.status not in RETRIED:
+                    return None
+                if now > deadline:
+                    history.starvations.append(Incident(now, f"{request} of {self.organisation} had no success for {STARVED_S} s: {answer.text}"))
+                    return None
+                await asyncio.sleep(RETRY_PAUSE_S)
+        finally:
+            self._idle.append(connection)
+
+    async def append(self, append: Append, path: str, body: bytes) -> bool:
+        self.ledger.history.appends.append(append)
+        answer = await self.call("repeat" if append.is_repeat else "append", "POST", path, body, append)
+        if answer:
+            fields = answer.json()
+            append.place = Place.of(fields.get("first") or fields["cursor"])
+            append.acknowledged = time.monotonic()
+            append.was_called_repeat = fields["repeat"]
+            self.ledger.acknowledge(Place(append.place.decree, append.place.position + len(append.contents) - 1))
+        return answer is not None
+
+    async def append_with_key(self, writer: str, key: str, operation: bytes, due: float, is_repeat: bool = False) -> bool:
+        append = Append(self.organisation, writer, [Content.of(operation)], due, key=key, is_repeat=is_repeat)
+        return await self.append(append, "/order", operation)
+
+    async def append_batch(self, writer: str, key: str, operations: list[bytes], is_repeat: bool = False) -> bool:
+        contents = [Content.of(operation) for operation in operations]
+        append = Append(self.organisation, writer, contents, time.monotonic(), key=key, is_repeat=is_repeat)
+        return await self.append(append, "/order/batch", batch_body(operations))
+
+    def close(self) -> None:
+        for connection in self._idle:
+            connection.close()
+
+
+class NamedProducer:
+    def __init__(self, caller: Caller, name: str) -> None:
+        self.name = name
+        self._caller = caller
+        self._path = f"/order/producers/{quote(name, safe='')}"
+        self._generation = ""
+        self._sequence = 0
+
+    async def append(self, operation: bytes, due: float) -> bool:
+        """Opens the name first, if necessary. After False, the sequence is in doubt."""
+        if not self._generation:
+            if not (opened := await self._caller.call("open", "POST", self._path)):
+                return False
+            self._generation = opened.json()["generation"]
+        append = Append(self._caller.organisation, self.name, [Content.of(operation)], due, sequence=self._sequence)
+        self._sequence += 1
+        path = f"{self._path}/append?generation={self._generation}&sequence={append.sequence}"
+        return await self._caller.append(append, path, operation)
+
+
+async def sleep_until(due: float) -> None:
+    await asyncio.sleep(max(0, due - time.monotonic()))
+
+
+async def light_producer(caller: Caller, number: int) -> None:
+    """Sends one event at a time. Even numbers are named producers, and odd ones use keys."""
+    ledger = caller.ledger
+    name = f"{caller.organisation}/light-{number}"
+    draw = ledger.payloads.generator(name)
+    producer = NamedProducer(caller, name)
+    due = time.monotonic()
+    for count in itertools.count():
+        due += draw.uniform(0.5, 1.5) / LIGHT_APPENDS_PER_S
+        await sleep_until(due)
+        if ledger.is_closing:
+            return
+        event = ledger.payloads.light(f"{name}/{count}", draw)
+        if number % 2:
+            await caller.append_with_key(name, f"{name}/{count}", event, due)
+        elif not await producer.append(event, due):
+            return
+
+
+class Import:
+    """A job that appends batches with keys. Its rate and its depth may change while it runs."""
+
+    def __init__(self, caller: Caller, bytes_per_s: float, in_flight_max: int) -> None:
+        self.bytes_per_s = bytes_per_s
+        self.in_flight_max = in_flight_max
+        self.acknowledged_keys: list[str] = []
+        self._caller = caller
+        self._name = f"{caller.organisation}/import"
+
+    async def run(self) -> None:
+        await self.send(f"{self._name}/{count}" for count in itertools.count())
+
+    async def send(self, keys: Iterable[str], is_repeat: bool = False) -> None:
+        in_flight: set[asyncio.Task[None]] = set()
+        due = time.monotonic()
+        async with asyncio.TaskGroup() as group:
+            for key in keys:
+                await sleep_until(due)
+                while len(in_flight) >= self.in_flight_max:
+                    _, in_flight = await asyncio.wait(in_flight, return_when=asyncio.FIRST_COMPLETED)
+                if self._caller.ledger.is_closing:
+                    return
+                events = self._caller.ledger.payloads.batch(key)
+                # After a pause, the job makes up for at most a second. More would be a burst.
+                due = max(due, time.monotonic() - 1) + sum(map(len, events)) / self.bytes_per_s
+                in_flight.add(group.create_task(self._send_one(key, events, is_repeat)))
+
+    async def _send_one(self, key: str, events: list[bytes], is_repeat: bool) -> None:
+        if await self._caller.append_batch(self._name, key, events, is_repeat) and not is_repeat:
+            self.acknowledged_keys.append(key)

@@ -1,0 +1,249 @@
+"""The judge of the ordinary day accepts a right history, and each of its rules rejects a falsified one."""
+
+import json
+import unittest
+from dataclasses import replace
+
+from day import judge, report
+from day.history import (
+    Alert,
+    Append,
+    Checkpoint,
+    Content,
+    Event,
+    Failure,
+    History,
+    Incident,
+    Kind,
+    Lag,
+    Outage,
+    Place,
+    Reading,
+    Sighting,
+)
+from day.payloads import Payloads
+from day.readers import Consumer, CutOff, Replica
+from day.web import Endpoint
+
+START = Place(1, 2**32 - 1)
+PLACES = [Place(2, 0), Place(3, 1), Place(3, 2), Place(5, 0), Place(6, 0)]
+CONTENTS = [Content.of(b"x" * size) for size in range(100, 105)]
+CLIENTS = ["a1", "b2", "b2", "a1", "b2"]
+ORDER = [Sighting(PLACES[k], CLIENTS[k], CONTENTS[k], 1000 + k, 70 + k) for k in range(5)]
+# Each event lasts ten seconds.
+BEGINS = {kind: 100 + 20 * k for k, kind in enumerate(Kind)}
+
+
+def right_history():
+    def append(organisation, writer, first, count, **fields):
+        return Append(organisation, writer, CONTENTS[first : first + count], 1, attempts=1, place=PLACES[first], acknowledged=2, **fields)
+
+    return History(
+        began=0,
+        ended=300,
+        appends=[
+            append("acme", "acme/light-0", 0, 1, sequence=0),
+            append("bolt", "bolt/import", 1, 2, key="batch"),
+            append("acme", "acme/light-0", 3, 1, sequence=1),
+            append("bolt", "bolt/light-1", 4, 1, key="single"),
+            append("bolt", "bolt/import", 1, 2, key="batch", is_repeat=True, was_called_repeat=True),
+        ],
+        readings=[
+            Reading("replica", START, sightings=list(ORDER)),
+            Reading("peer", START, sightings=list(ORDER)),
+            Reading("consumer", START, checkpoints=[Checkpoint(PLACES[1], 71), Checkpoint(PLACES[4], 74)]),
+            Reading("slow", PLACES[0], is_whole=False, sightings=[one._replace(stream_crc=9) for one in ORDER[1:3]]),
+        ],
+        events=[Event(kind, began, began + 10) for kind, began in BEGINS.items()],
+        lags=[Lag("node 1", 10, 21, 3_000_000, 1_000_000)],
+        retention_s=60,
+        expiries=[70, 180, 290],
+    )
+
+
+class Judge(unittest.TestCase):
+    def setUp(self):
+        self.history = right_history()
+
+    def breaks(self, *rules):
+        """Exactly these rules reject the history. The next check begins with a right one again."""
+        findings = judge.findings(self.history)
+        self.assertEqual(set(findings), set(rules), findings)
+        text = [*report.figures(self.history), *report.verdict(findings)]
+        self.assertEqual(text[-1], "WRONG" if rules else "RIGHT")
+        self.setUp()
+
+    def add_operation(self, content):
+        for reading in self.history.readings[:2]:
+            reading.sightings.insert(4, Sighting(Place(5, 1), "a1", content, 0, 0))
+
+    def test_a_right_history(self):
+        self.breaks()
+
+    def test_each_rule_has_a_test(self):
+        self.assertEqual([rule.__name__ for rule in judge.RULES if not hasattr(self, f"test_{rule.__name__}")], [])
+
+    def test_one_order(self):
+        for change in {"content": CONTENTS[0]}, {"client": "a1"}, {"time_ns": 0}, {"place": Place(3, 3)}:
+            self.history.readings[1].sightings[2] = ORDER[2]._replace(**change)
+            self.breaks("one_order")
+        del self.history.readings[1].sightings[2]
+        self.breaks("one_order")
+        self.history.readings[1].sightings.append(ORDER[-1])
+        self.breaks("one_order")
+        del self.history.readings[3].sightings[0]
+        self.breaks("one_order")
+        for checkpoint in Checkpoint(PLACES[1], 0), Checkpoint(Place(4, 0), 71):
+            self.history.readings[2].checkpoints[0] = checkpoint
+            self.breaks("one_order")
+        for order in [ORDER[1], ORDER[0], *ORDER[2:]], [ORDER[0], *ORDER]:
+            self.history.readings = [Reading("replica", START, sightings=order)]
+            self.breaks("one_order")
+
+    def test_readers_finish(self):
+        self.history.readings[1].sightings.pop()
+        self.breaks("readers_finish")
+        self.history.readings[2].checkpoints.pop()
+        self.breaks("readers_finish")
+        self.history.readings[3].sightings.clear()
+        self.breaks("readers_finish")
+        self.history = History(ended=1)
+        self.breaks("readers_finish")
+
+    def test_acknowledged_at_its_place(self):
+        self.history.appends[1].contents.reverse()
+        self.breaks("acknowledged_at_its_place")
+        self.history.appends.append(replace(self.history.appends[3], key="lost", place=Place(4, 0)))
+        self.breaks("acknowledged_at_its_place")
+
+    def test_exactly_once(self):
+        self.add_operation(CONTENTS[0])
+        self.breaks("exactly_once")
+        self.add_operation(Content.of(b"invented"))
+        self.history.unrecorded_size = 77
+        self.breaks("exactly_once")
+        self.add_operation(Content.of(b"b" * 77))
+        self.history.unrecorded_size = 77
+        self.breaks()
+        self.history.appends.append(replace(self.history.appends[3], key="other"))
+        self.breaks("exactly_once")
+
+    def test_an_unknown_append_is_no_invention(self):
+        self.history.appends[3].place = None
+        self.breaks("no_request_fails")
+
+    def test_true_clients(self):
+        self.history.appends[3].organisation = "acme"
+        self.breaks("true_clients")
+        self.history.appends[3].organisation = "cora"
+        self.breaks("true_clients")
+
+    def test_producers_keep_their_sequence(self):
+        for first, second in (1, 0), (0, 2), (0, 0):
+            self.history.appends[0].sequence = first
+            self.history.appends[2].sequence = second
+            self.breaks("producers_keep_their_sequence")
+
+    def test_repeats_get_the_first_place(self):
+        self.history.appends[4].place = PLACES[4]
+        self.breaks("repeats_get_the_first_place")
+        self.history.appends[4].was_called_repeat = False
+        self.breaks("repeats_get_the_first_place")
+        self.history.appends[3].was_called_repeat = True
+        self.breaks("repeats_get_the_first_place")
+
+    def test_no_request_fails(self):
+        throttled = Failure(5, "acme", "repeat", 503, "throttled", "")
+        for failure in throttled._replace(request="append"), throttled._replace(reason=""), throttled._replace(status=504):
+            self.history.failures.append(failure)
+            self.breaks("no_request_fails")
+        self.history.readings[2].failures.append(throttled._replace(request="commit"))
+        self.breaks("no_request_fails")
+        self.history.failures.append(throttled)
+        self.breaks()
+
+    def test_only_the_demanding_client_may_be_told_to_wait(self):
+        for organisation, status, rules in ("acme", 503, []), ("acme", 422, ["no_request_fails"]), ("bolt", 503, ["no_request_fails"]):
+            self.history.demanding = "acme"
+            self.history.failures.append(Failure(5, organisation, "append", status, "", ""))
+            self.breaks(*rules)
+
+    def test_nobody_is_shut_out(self):
+        self.history.punishments.append(Incident(5, "node 1 rations a client"))
+        self.breaks("nobody_is_shut_out")
+        self.history.starvations.append(Incident(5, "no success"))
+        self.breaks("nobody_is_shut_out")
+
+    def test_no_consumer_is_cut_off(self):
+        self.history.readings[3].cut_offs.append(Incident(5, "reset"))
+        self.breaks("no_consumer_is_cut_off")
+
+    def test_the_leader_stays(self):
+        for at in 5, BEGINS[Kind.OUTAGE] + 11, *(BEGINS[kind] + 1 for kind in (Kind.REPEAT, Kind.BACKUP, Kind.SLOW)):
+            self.history.leader_changes.append(Incident(at, ""))
+            self.breaks("the_leader_stays")
+        for kind in Kind.BURST, Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT:
+            self.history.leader_changes.append(Incident(BEGINS[kind] + 1, ""))
+            self.breaks()
+
+    def test_no_false_alert(self):
+        alert = Alert(75, "TwostepNodeDown", 1, "")
+        outage = Outage(1, 10, 80)
+        for one, other in [
+            (alert._replace(name="TwostepWastefulClient"), outage),
+            (alert._replace(node=2), outage),
+            (alert._replace(at=20), outage),
+            (alert._replace(at=200), outage),
+            (alert, outage._replace(began=60, ended=75)),
+        ]:
+            self.history.alerts.append(one)
+            self.history.outages.append(other)
+            self.breaks("no_false_alert")
+        self.history.alerts.append(alert)
+        self.history.outages.append(outage)
+        self.breaks()
+
+    def test_lags_end_in_time(self):
+        for ended in 21.1, None:
+            self.history.lags[0] = self.history.lags[0]._replace(ended=ended)
+            self.breaks("lags_end_in_time")
+
+    def test_the_retention_deletes(self):
+        for expiries in [], [70], [70, 290]:
+            self.history.expiries = expiries
+            self.breaks("the_retention_deletes")
+
+    def test_operations_succeed(self):
+        self.history.mishaps.append(Incident(5, "the backup failed"))
+        self.breaks("operations_succeed")
+
+
+class Evidence(unittest.TestCase):
+    LINES = [
+        b'{"cursor":"ab-%d.0","decree":%d,"index":0,"client":"c","time_ns":5,"operation_base64":"dGVh"}\n' % (k, k) for k in (2, 3, 4)
+    ]
+
+    def findings(self, *pieces):
+        replica, consumer = (kind("acme", "name", Endpoint("", 0), "ab-1.0") for kind in (Replica, Consumer))
+        replica._take(b"".join(self.LINES))
+        for piece in pieces:
+            consumer._take(piece)
+        consumer.checkpoint()
+        return list(judge.one_order(History(readings=[replica.reading, consumer.reading])))
+
+    def test_a_consumer_that_parses_nothing_still_shows_a_wrong_stream(self):
+        first, second, third = self.LINES
+        self.assertFalse(self.findings(first + second, third))
+        self.assertTrue(self.findings(first, third))
+        self.assertTrue(self.findings(first + second.replace(b"dGVh", b"dGVi"), third))
+
+    def test_an_error_in_the_stream_is_a_cut_off(self):
+        with self.assertRaisesRegex(CutOff, "503"):
+            self.findings(self.LINES[0] + b'{"error":"busy","status":503}\n')
+
+    def test_batches_are_repeatable_json_events_of_all_sizes(self):
+        payloads = Payloads(7)
+        events = [event for k in range(100) for event in payloads.batch(f"acme/import/{k}")]
+        self.assertEqual(len({json.loads(event)["id"] for event in events}), len(events))
+        self.assertTrue(100 <= min(map(len, events)) < 120 and 150_000 < max(map(len, events)) <= 200_000)
+        self.assertEqual(Payloads(7).batch("acme/import/0")[0], events[0])
