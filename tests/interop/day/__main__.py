@@ -32,6 +32,7 @@ def parse() -> argparse.Namespace:
     add("--seed", type=int, default=random.randrange(10**6), help="draws the operations and the nodes that stop, but not the timing")
     add("--rate", type=float, metavar="MB/S", help="append at this rate, and take it for 40 %% of the peak [default: measure the peak]")
     add("--events", nargs="+", choices=EVENTS, default=list(EVENTS), help="play only these events")
+    add("--thin", type=int, choices=range(1, 26), default=1, metavar="N", help="to debug on a busy machine: divide the consumers and the light appends by N")
     add("--keep-logs", action="store_true", help="keep the logs even if the scene is right")
     options = parser.parse_args()
     for program in options.program, "prometheus", "ip", "tc":
@@ -60,7 +61,7 @@ async def play(options: argparse.Namespace, setting: Setting) -> History:
 def main() -> int:
     options = parse()
     directory = sandbox.enter(options.keep_logs)
-    print(f"scene {options.scene}, seed {options.seed}", flush=True)
+    print(f"scene {options.scene}, seed {options.seed}" + (f", thinned by {options.thin}" if options.thin > 1 else ""), flush=True)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     # A full collection of the history would pause the light producers, and count as their latency.
@@ -68,7 +69,7 @@ def main() -> int:
     machines = network.links(MACHINES) if options.scene == "links" else network.loopback(MACHINES)
     program = Path(shutil.which(options.program) or options.program).resolve()
     try:
-        history = asyncio.run(play(options, Setting(program, machines, directory, options.seed)))
+        history = asyncio.run(play(options, Setting(program, machines, directory, options.seed, options.thin)))
     except Mishap as mishap:
         print(f"the peak could not be measured: {mishap}\nWRONG")
         return 1

@@ -53,8 +53,8 @@ class Cluster:
             self.start_node(node)
         await self.wait_ready(*self.ops)
 
-    async def run(self, organisation: str, command: str, lasts_s: float = 0) -> str:
-        return await self._processes.run([*self._offices[organisation].prefix, self._program, *command.split()], lasts_s)
+    async def run(self, organisation: str, command: str, lasts_s: float = 0, statuses: tuple[int, ...] = (0,)) -> str:
+        return await self._processes.run([*self._offices[organisation].prefix, self._program, *command.split()], lasts_s, statuses)
 
     async def run_at_node(self, node: int, command: str) -> str:
         return await self._processes.run([*self._node_machines[node].prefix, self._program, *command.split()])

@@ -15,7 +15,7 @@ FLAGS = 0x0001 | 0x1000 | 0x4000
 OFFLOADS = 0x01 | 0x02
 PACKET_BYTES_MAX = 65_536 + 64
 # Packets move in turns, which saves most wake-ups. Each end of the line adds half a turn on average.
-TURN_S = 0.0005
+TURN_S = 0.001
 
 
 def open_device(name: str) -> int:

@@ -36,7 +36,7 @@ class Events:
         self._numbers = itertools.count()
         # New operations need the whole cluster. Old ones need only the link of the machine that fetches them.
         self._spare_to_append = peak - rate
-        self._spare_to_fetch = (stage.network.link_bytes_per_s or peak) - rate
+        self._spare_to_fetch = (stage.setting.network.link_bytes_per_s or peak) - rate
         self.all: dict[Kind, Callable[[], Awaitable[None]]] = {
             Kind.BURST: self._burst,
             Kind.REPEAT: self._repeat_the_import,

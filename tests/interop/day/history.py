@@ -1,6 +1,7 @@
 """What the users and the operators of a scene saw. Times are seconds of the monotonic clock."""
 
 import zlib
+from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -150,6 +151,8 @@ class History:
     ended: float = 0.0
     appends: list[Append] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
+    # How many requests of each kind the writers have completed.
+    successes: Counter[str] = field(default_factory=Counter)
     # The first is a replica's.
     readings: list[Reading] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)

@@ -12,11 +12,12 @@ import subprocess
 import time
 
 from .cluster import ORGANISATIONS
-from .history import History, Place
+from .history import Failure, History, Incident, Place
 from .payloads import BATCH_BYTES_PER_OPERATION, BATCH_HEADER_BYTES, REQUEST_BYTES_MAX
+from .processes import Mishap
 from .readers import Consumer, Replica
 from .stage import Setting, Stage
-from .writers import LIGHT_PRODUCERS, Caller, NamedProducer, light_producer, sleep_until
+from .writers import LIGHT_PRODUCERS, STARVED_S, Caller, NamedProducer, light_producer, sleep_until
 
 HEAVY = ORGANISATIONS[0]
 NEIGHBOUR = ORGANISATIONS[1]
@@ -30,21 +31,22 @@ CALLS_IN_FLIGHT = 1024
 STREAMS = 64
 BATCH_OPERATIONS = 10_000
 OPERATION_BYTES = REQUEST_BYTES_MAX - 17
-# Each of the client's three gateways may open 16 of its 4,096 sessions.
-BENCH_SESSIONS = 4096 - 3 * 16
+PRODUCER_LANES = 128
+# A gateway has a session for each call in flight. `bench` opens the rest, less a few for the other calls.
+BENCH_SESSIONS = 4096 - CALLS_IN_FLIGHT - CONSUMERS - PRODUCER_LANES - 16
 BENCH_OPERATION_BYTES = 77
 
 # The manual bounds no rate of appends. These keep the scene below the capacity of two cores and of the disks.
-PRODUCER_APPENDS_PER_S = 128
+LANE_APPENDS_PER_S = 1
 BENCH_CALLS_PER_S = 100
 LARGEST_PER_S = 2
 REPEATS_PER_S = 6
 WAVE_S = 5
 
-# By docs/disks.md: 100 MiB of order, 100 of journal, 100 for the state, and 32 of headroom.
-DISK = "384m"
+# By docs/disks.md: 100 MiB of order, at most 224 of journal, 100 for the state, and 32 of headroom.
+DISK = "512m"
 JOURNAL_SEGMENT = "8MiB"
-SNAPSHOT_EVERY = "32MiB"
+SMALL_JOURNAL = "window=64 checkpoint_every=32 snapshot_every_bytes=32MiB"
 RETENTION_S = 20
 
 
@@ -60,7 +62,7 @@ async def play(setting: Setting, seconds: float) -> History:
     async def scene() -> None:
         await stage.cluster.form()
         await stage.set_retention(RETENTION_S)
-        await stage.cluster.change(f"set snapshot_every_bytes={SNAPSHOT_EVERY}")
+        await stage.cluster.change(f"set {SMALL_JOURNAL}")
         light = await stage.cluster.start_gateway(NEIGHBOUR)
         # The bound on calls in flight holds for each gateway.
         reading, writing, calling = [await stage.cluster.start_gateway(HEAVY) for _ in range(3)]
@@ -73,18 +75,14 @@ async def play(setting: Setting, seconds: float) -> History:
         for number in range(CONSUMERS):
             stage.write(_commit(stage.caller(HEAVY, reading), number, cursor))
         writer = stage.caller(HEAVY, writing)
-        for lane in range(PRODUCER_APPENDS_PER_S):
+        for lane in range(PRODUCER_LANES):
             stage.write(_produce(writer, lane))
         for work in _largest_operations, _largest_batches, _repeats, _lists:
             stage.write(work(writer))
         stage.write(_waves(stage.caller(HEAVY, calling)))
-        await stage.cluster.run(
-            HEAVY,
-            f"bench --cluster {HEAVY}/client --unchecked --clients {BENCH_SESSIONS} --pipeline 1 "
-            f"--rate {BENCH_CALLS_PER_S} --op-bytes {BENCH_OPERATION_BYTES} --for {seconds:.0f}s",
-            lasts_s=seconds,
-        )
+        await _use_the_other_sessions(stage, seconds)
         await stage.end()
+        await _check_the_names(writer)
 
     return await stage.play(scene)
 
@@ -109,6 +107,30 @@ class Pace:
         return next(self._turns)
 
 
+async def _use_the_other_sessions(stage: Stage, seconds: float) -> None:
+    load = f"--clients {BENCH_SESSIONS} --pipeline 1 --rate {BENCH_CALLS_PER_S} --op-bytes {BENCH_OPERATION_BYTES} --for {seconds:.0f}s"
+    # It exits with 1 if a call has timed out, which a gateway would report as 504.
+    output = await stage.cluster.run(HEAVY, f"bench --cluster {HEAVY}/client --unchecked --json {load}", seconds, statuses=(0, 1))
+    try:
+        report = json.loads(output.splitlines()[-1])
+    except (IndexError, ValueError):
+        raise Mishap(f"bench gave no report: {output[-300:]}") from None
+    now = time.monotonic()
+    stage.history.successes["call of bench"] = report["operations"]
+    for field, status in ("busy", 503), ("unknown", 504), ("errors", 403):
+        stage.history.failures += [Failure(now, HEAVY, "call of bench", status, field, "")] * report[field]
+    if not report["operations"] or report["longest_pause_us"] > STARVED_S * 1e6:
+        stage.history.starvations.append(Incident(now, f"bench had no success for {STARVED_S} s"))
+
+
+async def _check_the_names(caller: Caller) -> None:
+    """The scene proves nothing unless it has reached the limits."""
+    for kind, prefix, count in ("consumers", b'"consumer-', CONSUMERS), ("producers", b'"producer-', PRODUCERS):
+        answer = await caller.call("list", "GET", f"/order/{kind}")
+        if (found := answer.body.count(prefix) if answer else 0) != count:
+            raise Mishap(f"the client has {found} {kind} instead of {count}")
+
+
 async def _commit(caller: Caller, number: int, start: str) -> None:
     path = "/order/consumers/" + f"consumer-{number}-".ljust(NAME_BYTES, "c")
     cluster = start.rpartition("-")[0]
@@ -119,9 +141,12 @@ async def _commit(caller: Caller, number: int, start: str) -> None:
 
 
 async def _produce(caller: Caller, lane: int) -> None:
-    names = (f"producer-{number}-".ljust(NAME_BYTES, "p") for number in range(lane, PRODUCERS, PRODUCER_APPENDS_PER_S))
+    names = (f"producer-{number}-".ljust(NAME_BYTES, "p") for number in range(lane, PRODUCERS, PRODUCER_LANES))
     producers = [NamedProducer(caller, name) for name in names]
-    async for turn in Pace(caller, 1, lane / PRODUCER_APPENDS_PER_S):
+    for producer in producers:
+        if not await producer.open():
+            return
+    async for turn in Pace(caller, 1 / LANE_APPENDS_PER_S, lane / PRODUCER_LANES):
         operation = f'{{"id":"producer/{lane}/{turn}"}}'.encode()
         if not await producers[turn % len(producers)].append(operation, time.monotonic()):
             return

@@ -37,8 +37,8 @@ class Processes:
         with open(self._logs / "scene.log", "a") as log:
             print(time.strftime("%H:%M:%S", time.gmtime()), text, file=log)
 
-    async def run(self, words: Sequence[str], lasts_s: float = 0) -> str:
-        """The output of a command that must succeed."""
+    async def run(self, words: Sequence[str], lasts_s: float = 0, statuses: tuple[int, ...] = (0,)) -> str:
+        """The output of a command that must end with one of these statuses."""
         self.note(" ".join(words))
         pipe = subprocess.PIPE
         process = await asyncio.create_subprocess_exec(*words, cwd=self._directory, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe)
@@ -50,7 +50,7 @@ class Processes:
             if process.returncode is None:
                 process.kill()
         self.note((output + errors).decode())
-        if process.returncode:
+        if process.returncode not in statuses:
             raise Mishap(f"`{' '.join(words)}` ended with {process.returncode}: {(output + errors).decode()[-600:]}")
         return output.decode().strip()
 

@@ -72,7 +72,7 @@ class Consumer:
     buffer_bytes: int | None = 4 << 20
 
     def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str) -> None:
-        self.reading = Reading(f"{name[-24:]} of {organisation}", Place.of(cursor))
+        self.reading = Reading(f"{name} of {organisation}", Place.of(cursor))
         self.cursor = cursor
         self._organisation = organisation
         self._gateway = gateway

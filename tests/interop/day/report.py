@@ -11,13 +11,11 @@ EXAMPLES_PER_RULE = 4
 
 def figures(history: History) -> Iterator[str]:
     seconds = history.ended - history.began
-    done = [append for append in history.appends if append.place]
-    new = [append for append in done if not append.is_repeat]
+    new = [append for append in history.appends if append.place and not append.is_repeat]
     operations = sum(len(append.contents) for append in new)
-    yield (
-        f"appended: {operations:,} operations in {seconds:.0f} s, {sum(one.size for one in new) / seconds / 1e6:.2f} MB/s; "
-        f"{len(done) - len(new):,} repeats; {sum(reading.commits for reading in history.readings) / seconds:.0f} commits/s"
-    )
+    yield f"appended: {operations:,} operations in {seconds:.0f} s, {sum(one.size for one in new) / seconds / 1e6:.2f} MB/s"
+    requests = history.successes + Counter(commit=sum(reading.commits for reading in history.readings))
+    yield "requests a second: " + ", ".join(f"{name} {count / seconds:.1f}" for name, count in sorted(requests.items()))
     light = [append for append in new if "/light-" in append.writer]
     groups = {"all the time": light}
     for event in history.events:

@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-VARIABLE = "TWOSTEP_DAY_DIRECTORY"
+VARIABLE = "DAY_DIRECTORY"
 # The kernel ends all processes of a PID namespace with its first one.
 UNSHARE = "setpriv --pdeathsig KILL unshare --net --mount --pid --fork --kill-child --mount-proc".split()
 

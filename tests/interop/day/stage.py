@@ -20,6 +20,7 @@ from .payloads import Payloads
 from .processes import Mishap, Processes, eventually
 from .prometheus import Prometheus
 from .readers import Consumer
+from .timeline import Timeline
 from .watch import Watch
 from .web import Endpoint
 from .writers import Caller, Ledger
@@ -36,15 +37,18 @@ class Setting:
     network: Network
     directory: Path
     seed: int
+    # Divides the number of consumers and the pace of light producers. Only 1 plays the real day.
+    thinning: int = 1
 
 
 class Stage:
     def __init__(self, setting: Setting, name: str) -> None:
         self.directory = setting.directory / name
         self.directory.mkdir()
-        self.network = setting.network
+        self.setting = setting
         self.history = History()
-        self.processes = Processes(self.directory, setting.directory / "logs" / name)
+        self._logs = setting.directory / "logs" / name
+        self.processes = Processes(self.directory, self._logs)
         self.cluster = Cluster(setting.program, setting.network, self.directory, self.processes)
         self.ledger = Ledger(self.history, Payloads(setting.seed))
         self.watch = Watch(self.history)
@@ -138,12 +142,14 @@ class Stage:
                 self.history.readings[:0] = result
 
     async def _supervise(self, prometheus: Prometheus) -> None:
+        timeline = Timeline(self._logs / "timeline.log")
         while True:
+            await asyncio.sleep(SUPERVISION_S)
+            timeline.add(self.ledger.newest.decree, self.watch.executed, [one.place.decree for one in self.audiences])
             self.processes.check()
             for audience in self.audiences:
                 audience.check()
             self.history.alerts += await prometheus.new_alerts()
-            await asyncio.sleep(SUPERVISION_S)
 
     async def _bound_the_disk(self) -> None:
         while True:

@@ -6,6 +6,7 @@ import time
 from collections import Counter
 
 from . import web
+from .cluster import NODES
 from .history import History, Incident
 from .web import Endpoint
 
@@ -29,12 +30,14 @@ class Watch:
         self._history = history
         self._term: tuple[int, int] | None = None
         self._oldest = 0
-        self.leader = 0
+        self._leader = 0
+        self.executed = [0 for _ in NODES]
 
     async def follow(self, node: int, ops: Endpoint) -> None:
         before: dict[str, int] = {}
         while True:
             if now := await metrics(ops):
+                self.executed[node] = now["executed_decree"]
                 self._see_leader(now)
                 self._see_expiry(now)
                 for name, text in PUNISHMENTS.items():
@@ -48,10 +51,10 @@ class Watch:
         if self._term and term <= self._term:
             return
         if self._term:
-            text = f"from node {self.leader} to node {now['leader']}, epoch {now['epoch']}, regency {now['regency']}"
+            text = f"from node {self._leader} to node {now['leader']}, epoch {now['epoch']}, regency {now['regency']}"
             self._history.leader_changes.append(Incident(time.monotonic(), text))
         self._term = term
-        self.leader = now["leader"]
+        self._leader = now["leader"]
 
     def _see_expiry(self, now: dict[str, int]) -> None:
         # A node that still fetches the order serves less than the retention keeps.

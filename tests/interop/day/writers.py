@@ -66,6 +66,7 @@ class Caller:
                     append.attempts += 1
                 answer = await connection.ask(method, path, body, append.key if append else None)
                 if answer.status == 200:
+                    history.successes[request] += 1
                     return answer
                 now = time.monotonic()
                 history.failures.append(Failure(now, self.organisation, request, answer.status, answer.reason, answer.text))
@@ -111,12 +112,13 @@ class NamedProducer:
         self._generation = ""
         self._sequence = 0
 
-    async def append(self, operation: bytes, due: float) -> bool:
-        """Opens the name first, if necessary. After False, the sequence is in doubt."""
-        if not self._generation:
-            if not (opened := await self._caller.call("open", "POST", self._path)):
-                return False
+    async def open(self) -> bool:
+        if opened := await self._caller.call("open", "POST", self._path):
             self._generation = opened.json()["generation"]
+        return opened is not None
+
+    async def append(self, operation: bytes, due: float) -> bool:
+        """After False, the sequence is in doubt."""
         append = Append(self._caller.organisation, self.name, [Content.of(operation)], due, sequence=self._sequence)
         self._sequence += 1
         path = f"{self._path}/append?generation={self._generation}&sequence={append.sequence}"
@@ -127,20 +129,23 @@ async def sleep_until(due: float) -> None:
     await asyncio.sleep(max(0, due - time.monotonic()))
 
 
-async def light_producer(caller: Caller, number: int) -> None:
+async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None:
     """Sends one event at a time. Even numbers are named producers, and odd ones use keys."""
     ledger = caller.ledger
     name = f"{caller.organisation}/light-{number}"
     draw = ledger.payloads.generator(name)
     producer = NamedProducer(caller, name)
+    has_keys = number % 2 == 1
+    if not has_keys and not await producer.open():
+        return
     due = time.monotonic()
     for count in itertools.count():
-        due += draw.uniform(0.5, 1.5) / LIGHT_APPENDS_PER_S
+        due += draw.uniform(0.5, 1.5) * thinning / LIGHT_APPENDS_PER_S
         await sleep_until(due)
         if ledger.is_closing:
             return
         event = ledger.payloads.light(f"{name}/{count}", draw)
-        if number % 2:
+        if has_keys:
             await caller.append_with_key(name, f"{name}/{count}", event, due)
         elif not await producer.append(event, due):
             return
