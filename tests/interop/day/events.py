@@ -68,10 +68,10 @@ class Events:
         await self._lag("all nodes and readers", began, size, self._spare_to_append, slowest, self._ledger.newest.decree)
 
     async def _repeat_the_import(self) -> None:
-        """The job runs a second time beside itself, at the same rate."""
+        """The job starts again from its old keys, and twice as fast, which is still below the peak."""
         deadline = time.monotonic() + REPEAT_S
         keys = itertools.cycle(self._job.acknowledged_keys[-1000:])
-        await self._job.send(itertools.takewhile(lambda _: time.monotonic() < deadline, keys), is_repeat=True)
+        await self._job.repeat(itertools.takewhile(lambda _: time.monotonic() < deadline, keys), 2 * self._job.bytes_per_s)
         if not any(one.is_repeat and one.acknowledged > deadline - REPEAT_S for one in self._stage.history.appends):
             raise Mishap("no repeat of the import was answered")
 
@@ -157,9 +157,12 @@ class Events:
     ) -> None:
         """Waits until the decree that `position` returns is current, and records how long that took."""
         patience_s = 2 * backlog / spare + LAG_PATIENCE_S
+        silent_s = 0.0
         while (reached := await position()) < max(at_least, self._ledger.newest_decree_before(time.monotonic() - CURRENT_S)):
+            if not reached:
+                silent_s = time.monotonic() - began
             if time.monotonic() > began + patience_s:
-                self._stage.history.lags.append(Lag(who, began, None, backlog, spare))
+                self._stage.history.lags.append(Lag(who, began, None, backlog, spare, silent_s))
                 raise Mishap(f"{who}: {self._ledger.newest.decree - reached} decrees behind after {patience_s:.0f} s")
             await asyncio.sleep(LAG_POLL_S)
-        self._stage.history.lags.append(Lag(who, began, time.monotonic(), backlog, spare))
+        self._stage.history.lags.append(Lag(who, began, time.monotonic(), backlog, spare, silent_s))

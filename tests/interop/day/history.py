@@ -126,6 +126,8 @@ class Lag(NamedTuple):
     ended: float | None
     backlog_bytes: int
     spare_bytes_per_s: float
+    # How much of it passed before the node answered at all, such as while it read its journal.
+    silent_s: float = 0.0
 
 
 class Outage(NamedTuple):
@@ -164,6 +166,7 @@ class History:
     punishments: list[Incident] = field(default_factory=list)
     # A command failed, a process ended by itself, or a wait did not end.
     mishaps: list[Incident] = field(default_factory=list)
+    cpu_s: Counter[str] = field(default_factory=Counter)
     retention_s: float = 0.0
     # When the oldest decree that the nodes serve rose.
     expiries: list[float] = field(default_factory=list)

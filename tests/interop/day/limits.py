@@ -40,7 +40,7 @@ BENCH_OPERATION_BYTES = 77
 LANE_APPENDS_PER_S = 1
 BENCH_CALLS_PER_S = 100
 LARGEST_PER_S = 2
-REPEATS_PER_S = 6
+REPEATS_PER_S = 8
 WAVE_S = 5
 
 # By docs/disks.md: 100 MiB of order, at most 224 of journal, 100 for the state, and 32 of headroom.
@@ -82,7 +82,7 @@ async def play(setting: Setting, seconds: float) -> History:
         stage.write(_waves(stage.caller(HEAVY, calling)))
         await _use_the_other_sessions(stage, seconds)
         await stage.end()
-        await _check_the_names(writer)
+        await _check_that_it_reached_the_limits(writer)
 
     return await stage.play(scene)
 
@@ -123,12 +123,16 @@ async def _use_the_other_sessions(stage: Stage, seconds: float) -> None:
         stage.history.starvations.append(Incident(now, f"bench had no success for {STARVED_S} s"))
 
 
-async def _check_the_names(caller: Caller) -> None:
-    """The scene proves nothing unless it has reached the limits."""
+async def _check_that_it_reached_the_limits(caller: Caller) -> None:
+    """Otherwise the scene proves nothing."""
     for kind, prefix, count in ("consumers", b'"consumer-', CONSUMERS), ("producers", b'"producer-', PRODUCERS):
         answer = await caller.call("list", "GET", f"/order/{kind}")
         if (found := answer.body.count(prefix) if answer else 0) != count:
             raise Mishap(f"the client has {found} {kind} instead of {count}")
+    history = caller.ledger.history
+    # A consumer makes up for no commit that a pause has cost it, so the mean stays below the limit.
+    if (rate := history.successes["commit"] / (history.ended - history.began)) < COMMITS_PER_S / 2:
+        raise Mishap(f"the client made only {rate:.0f} of {COMMITS_PER_S} commits a second: it was slowed, or the machine is busy")
 
 
 async def _commit(caller: Caller, number: int, start: str) -> None:

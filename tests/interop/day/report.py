@@ -16,6 +16,7 @@ def figures(history: History) -> Iterator[str]:
     yield f"appended: {operations:,} operations in {seconds:.0f} s, {sum(one.size for one in new) / seconds / 1e6:.2f} MB/s"
     requests = history.successes + Counter(commit=sum(reading.commits for reading in history.readings))
     yield "requests a second: " + ", ".join(f"{name} {count / seconds:.1f}" for name, count in sorted(requests.items()))
+    yield "cores: " + "; ".join(f"{name} {used / seconds:.2f}" for name, used in sorted(history.cpu_s.items()))
     light = [append for append in new if "/light-" in append.writer]
     groups = {"all the time": light}
     for event in history.events:
@@ -26,6 +27,8 @@ def figures(history: History) -> Iterator[str]:
             yield f"light producers, {name}: p50 {p50:.1f} ms, p99 {p99:.0f} ms, longest {waits[-1]:.0f} ms"
     for lag in history.lags:
         lasted = "did not end" if lag.ended is None else f"{lag.ended - lag.began:.1f} s"
+        if lag.silent_s:
+            lasted += f" ({lag.silent_s:.1f} s before it answered)"
         yield (
             f"lag {when(history, lag.began)}: {lag.who}, {lag.backlog_bytes / 1e6:.1f} MB: "
             f"{lasted}, bound {lag_bound_s(lag):.1f} s"

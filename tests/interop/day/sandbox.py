@@ -22,9 +22,18 @@ def enter(keeps_logs: bool) -> Path:
         sys.exit("the day needs root, for its namespaces")
     directory = Path(tempfile.mkdtemp(prefix="day-"))
     scene = subprocess.Popen([*UNSHARE, *sys.orig_argv], env={**os.environ, VARIABLE: str(directory)}, start_new_session=True)
+    interruptions: list[int] = []
+
+    def interrupt(number: int, _: object) -> None:
+        interruptions.append(number)
+        if len(interruptions) == 1:
+            _end_first_process(scene)
+
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        signal.signal(number, lambda *_: _end_first_process(scene))
+        signal.signal(number, interrupt)
     status = scene.wait()
+    if interruptions:
+        status = -interruptions[0]
     logs = directory / "logs"
     if (keeps_logs or status == 1) and logs.exists():
         kept = tempfile.mkdtemp(prefix="day-logs-")

@@ -11,7 +11,7 @@ from typing import Any
 
 from support import PATIENCE_S
 
-from . import web
+from . import cpu, web
 from .audience import Audience
 from .cluster import Cluster
 from .history import History, Incident, Place
@@ -53,6 +53,7 @@ class Stage:
         self.ledger = Ledger(self.history, Payloads(setting.seed))
         self.watch = Watch(self.history)
         self.audiences: list[Audience] = []
+        self._cpu_s_before = cpu.seconds()
         self._callers: list[Caller] = []
         self._group = asyncio.TaskGroup()
         self._writers: list[asyncio.Task[None]] = []
@@ -70,6 +71,7 @@ class Stage:
             except* Mishap as mishaps:
                 self.history.mishaps += [Incident(time.monotonic(), str(mishap)) for mishap in _leaves(mishaps)]
             self.history.ended = self.history.ended or time.monotonic()
+            self.history.cpu_s = cpu.seconds() - self._cpu_s_before
             await self._collect_readings()
         finally:
             for audience in self.audiences:
@@ -91,6 +93,7 @@ class Stage:
         monitors += [self._supervise(prometheus), self._bound_the_disk()]
         self._monitors = [self._group.create_task(monitor) for monitor in monitors]
         self.history.began = time.monotonic()
+        self._cpu_s_before = cpu.seconds()
         self.processes.note("the scene begins")
         return await self.cursor(next(iter(self.cluster.gateways.values()))[0], "newest")
 

@@ -152,7 +152,7 @@ async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None
 
 
 class Import:
-    """A job that appends batches with keys. Its rate and its depth may change while it runs."""
+    """A job that appends batches with keys. Its depth may change while it runs."""
 
     def __init__(self, caller: Caller, bytes_per_s: float, in_flight_max: int) -> None:
         self.bytes_per_s = bytes_per_s
@@ -160,23 +160,35 @@ class Import:
         self.acknowledged_keys: list[str] = []
         self._caller = caller
         self._name = f"{caller.organisation}/import"
+        self._is_not_repeating = asyncio.Event()
+        self._is_not_repeating.set()
 
     async def run(self) -> None:
-        await self.send(f"{self._name}/{count}" for count in itertools.count())
+        await self._send((f"{self._name}/{count}" for count in itertools.count()), self.bytes_per_s, is_repeat=False)
 
-    async def send(self, keys: Iterable[str], is_repeat: bool = False) -> None:
+    async def repeat(self, keys: Iterable[str], bytes_per_s: float) -> None:
+        """New batches wait meanwhile, so the client appends little beside its repeats."""
+        self._is_not_repeating.clear()
+        try:
+            await self._send(keys, bytes_per_s, is_repeat=True)
+        finally:
+            self._is_not_repeating.set()
+
+    async def _send(self, keys: Iterable[str], bytes_per_s: float, is_repeat: bool) -> None:
         in_flight: set[asyncio.Task[None]] = set()
         due = time.monotonic()
         async with asyncio.TaskGroup() as group:
             for key in keys:
                 await sleep_until(due)
+                if not is_repeat:
+                    await self._is_not_repeating.wait()
                 while len(in_flight) >= self.in_flight_max:
                     _, in_flight = await asyncio.wait(in_flight, return_when=asyncio.FIRST_COMPLETED)
                 if self._caller.ledger.is_closing:
                     return
                 events = self._caller.ledger.payloads.batch(key)
                 # After a pause, the job makes up for at most a second. More would be a burst.
-                due = max(due, time.monotonic() - 1) + sum(map(len, events)) / self.bytes_per_s
+                due = max(due, time.monotonic() - 1) + sum(map(len, events)) / bytes_per_s
                 in_flight.add(group.create_task(self._send_one(key, events, is_repeat)))
 
     async def _send_one(self, key: str, events: list[bytes], is_repeat: bool) -> None:
