@@ -36,7 +36,16 @@ BEGINS = {kind: 100 + 20 * k for k, kind in enumerate(Kind)}
 
 def right_history():
     def append(organisation, writer, first, count, **fields):
-        return Append(organisation, writer, CONTENTS[first : first + count], 1, attempts=1, place=PLACES[first], acknowledged=2, **fields)
+        return Append(
+            organisation,
+            writer,
+            CONTENTS[first : first + count],
+            1,
+            attempts=1,
+            place=PLACES[first],
+            acknowledged=2,
+            **fields,
+        )
 
     return History(
         began=0,
@@ -163,7 +172,11 @@ class Judge(unittest.TestCase):
         self.breaks()
 
     def test_only_the_demanding_client_may_be_told_to_wait(self):
-        for organisation, status, rules in ("acme", 503, []), ("acme", 422, ["no_request_fails"]), ("bolt", 503, ["no_request_fails"]):
+        for organisation, status, rules in (
+            ("acme", 503, []),
+            ("acme", 422, ["no_request_fails"]),
+            ("bolt", 503, ["no_request_fails"]),
+        ):
             self.history.demanding = "acme"
             self.history.failures.append(Failure(5, organisation, "append", status, "", ""))
             self.breaks(*rules)
@@ -220,7 +233,8 @@ class Judge(unittest.TestCase):
 
 class Evidence(unittest.TestCase):
     LINES = [
-        b'{"cursor":"ab-%d.0","decree":%d,"index":0,"client":"c","time_ns":5,"operation_base64":"dGVh"}\n' % (k, k) for k in (2, 3, 4)
+        b'{"cursor":"ab-%d.0","decree":%d,"index":0,"client":"c","time_ns":5,"operation_base64":"dGVh"}\n' % (k, k)
+        for k in (2, 3, 4)
     ]
 
     def findings(self, *pieces):

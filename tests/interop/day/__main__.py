@@ -26,13 +26,34 @@ EVENTS = {kind.name.lower(): kind for kind in Kind}
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python3 -m day", description=__doc__)
     add = parser.add_argument
-    add("scene", choices=DEFAULT_SECONDS, help="the day on links of 10 ms and 50 Mbit/s, the day on loopback, or a client at every limit")
+    add(
+        "scene",
+        choices=DEFAULT_SECONDS,
+        help="the day on links of 10 ms and 50 Mbit/s, the day on loopback, or a client at every limit",
+    )
     add("--program", default="twostep", help="the program to test [default: twostep in PATH]")
     add("--seconds", type=int, help="how long to play; each event happens at least once [default: 1800; limits: 300]")
-    add("--seed", type=int, default=random.randrange(10**6), help="draws the operations and the nodes that stop, but not the timing")
-    add("--rate", type=float, metavar="MB/S", help="append at this rate, and take it for 40 %% of the peak [default: measure the peak]")
+    add(
+        "--seed",
+        type=int,
+        default=random.randrange(10**6),
+        help="draws the operations and the nodes that stop, but not the timing",
+    )
+    add(
+        "--rate",
+        type=float,
+        metavar="MB/S",
+        help="append at this rate, and take it for 40 %% of the peak [default: measure the peak]",
+    )
     add("--events", nargs="+", choices=EVENTS, default=list(EVENTS), help="play only these events")
-    add("--thin", type=int, choices=range(1, 26), default=1, metavar="N", help="to debug on a busy machine: divide the consumers and the light appends by N")
+    add(
+        "--thin",
+        type=int,
+        choices=range(1, 26),
+        default=1,
+        metavar="N",
+        help="to debug on a busy machine: divide the consumers and the light appends by N",
+    )
     add("--keep-logs", action="store_true", help="keep the logs even if the scene is right")
     options = parser.parse_args()
     for program in options.program, "prometheus", "ip", "tc":
@@ -61,7 +82,10 @@ async def play(options: argparse.Namespace, setting: Setting) -> History:
 def main() -> int:
     options = parse()
     directory = sandbox.enter(options.keep_logs)
-    print(f"scene {options.scene}, seed {options.seed}" + (f", thinned by {options.thin}" if options.thin > 1 else ""), flush=True)
+    print(
+        f"scene {options.scene}, seed {options.seed}" + (f", thinned by {options.thin}" if options.thin > 1 else ""),
+        flush=True,
+    )
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     # A full collection of the history would pause the light producers, and count as their latency.

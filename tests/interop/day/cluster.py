@@ -54,7 +54,9 @@ class Cluster:
         await self.wait_ready(*self.ops)
 
     async def run(self, organisation: str, command: str, lasts_s: float = 0, statuses: tuple[int, ...] = (0,)) -> str:
-        return await self._processes.run([*self._offices[organisation].prefix, self._program, *command.split()], lasts_s, statuses)
+        return await self._processes.run(
+            [*self._offices[organisation].prefix, self._program, *command.split()], lasts_s, statuses
+        )
 
     async def run_at_node(self, node: int, command: str) -> str:
         return await self._processes.run([*self._node_machines[node].prefix, self._program, *command.split()])
@@ -120,7 +122,9 @@ class Cluster:
     def _start(self, node: int, command: str) -> None:
         options = {**self.node_options, "ops": str(self.ops[node])}
         variables = {f"TWOSTEP_{name.upper()}": value for name, value in options.items()}
-        self._processes.start(f"node-{node}", [*self._node_machines[node].prefix, self._program, *command.split()], variables)
+        self._processes.start(
+            f"node-{node}", [*self._node_machines[node].prefix, self._program, *command.split()], variables
+        )
 
 
 def node_directory(node: int) -> str:

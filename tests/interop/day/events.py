@@ -72,7 +72,9 @@ class Events:
         deadline = time.monotonic() + REPEAT_S
         keys = itertools.cycle(self._job.acknowledged_keys[-1000:])
         await self._job.repeat(itertools.takewhile(lambda _: time.monotonic() < deadline, keys), 2 * self._job.bytes_per_s)
-        if not any(one.is_repeat and one.acknowledged > deadline - REPEAT_S for one in self._stage.history.appends):
+        if not any(
+            one.is_repeat and one.acknowledged > deadline - REPEAT_S for one in reversed(self._stage.history.appends)
+        ):
             raise Mishap("no repeat of the import was answered")
 
     async def _outage(self) -> None:

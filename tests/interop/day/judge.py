@@ -77,9 +77,7 @@ def acknowledged_at_its_place(history: History) -> Iterator[str]:
 def exactly_once(history: History) -> Iterator[str]:
     claims = Counter(place for append in _acknowledged(history) for place in _places(append))
     yield from (f"{count} appends were given {place}" for place, count in claims.items() if count > 1)
-    unknown = Counter(
-        content for one in history.appends if not one.place and not one.is_repeat for content in one.contents
-    )
+    unknown = Counter(content for one in history.appends if not one.place and not one.is_repeat for content in one.contents)
     for one in _order(history):
         if one.place not in claims and one.content.size != history.unrecorded_size:
             unknown[one.content] -= 1

@@ -110,7 +110,9 @@ class Pace:
 async def _use_the_other_sessions(stage: Stage, seconds: float) -> None:
     load = f"--clients {BENCH_SESSIONS} --pipeline 1 --rate {BENCH_CALLS_PER_S} --op-bytes {BENCH_OPERATION_BYTES} --for {seconds:.0f}s"
     # It exits with 1 if a call has timed out, which a gateway would report as 504.
-    output = await stage.cluster.run(HEAVY, f"bench --cluster {HEAVY}/client --unchecked --json {load}", seconds, statuses=(0, 1))
+    output = await stage.cluster.run(
+        HEAVY, f"bench --cluster {HEAVY}/client --unchecked --json {load}", seconds, statuses=(0, 1)
+    )
     try:
         report = json.loads(output.splitlines()[-1])
     except (IndexError, ValueError):
@@ -132,7 +134,9 @@ async def _check_that_it_reached_the_limits(caller: Caller) -> None:
     history = caller.ledger.history
     # A consumer makes up for no commit that a pause has cost it, so the mean stays below the limit.
     if (rate := history.successes["commit"] / (history.ended - history.began)) < COMMITS_PER_S / 2:
-        raise Mishap(f"the client made only {rate:.0f} of {COMMITS_PER_S} commits a second: it was slowed, or the machine is busy")
+        raise Mishap(
+            f"the client made only {rate:.0f} of {COMMITS_PER_S} commits a second: it was slowed, or the machine is busy"
+        )
 
 
 async def _commit(caller: Caller, number: int, start: str) -> None:
@@ -160,7 +164,9 @@ async def _waves(caller: Caller) -> None:
     async for turn in Pace(caller, WAVE_S):
         names = [f"wave/{turn}/{number}" for number in range(CALLS_IN_FLIGHT)]
         now = time.monotonic()
-        await asyncio.gather(*(caller.append_with_key("waves", _key(name), f'{{"id":"{name}"}}'.encode(), now) for name in names))
+        await asyncio.gather(
+            *(caller.append_with_key("waves", _key(name), f'{{"id":"{name}"}}'.encode(), now) for name in names)
+        )
 
 
 async def _largest_operations(caller: Caller) -> None:

@@ -20,7 +20,9 @@ async def open_for_business(stage: Stage, bytes_per_s: float, in_flight_max: int
     gateways = {name: await stage.cluster.start_gateway(name) for name in ORGANISATIONS}
     cursor = await stage.begin()
     for name, gateway in gateways.items():
-        consumers = [Consumer(name, f"com.{name}.reporting.branch-{k}", gateway, cursor) for k in range(CONSUMERS // thinning)]
+        consumers = [
+            Consumer(name, f"com.{name}.reporting.branch-{k}", gateway, cursor) for k in range(CONSUMERS // thinning)
+        ]
         stage.read(name, [Replica(name, "replica", gateway, cursor), *consumers])
     await stage.wait_for_readers(Place.of(cursor))
     for name, gateway in gateways.items():

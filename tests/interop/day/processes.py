@@ -41,7 +41,9 @@ class Processes:
         """The output of a command that must end with one of these statuses."""
         self.note(" ".join(words))
         pipe = subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(*words, cwd=self._directory, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+        process = await asyncio.create_subprocess_exec(
+            *words, cwd=self._directory, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe
+        )
         try:
             output, errors = await asyncio.wait_for(process.communicate(), lasts_s + COMMAND_S_MAX)
         except TimeoutError:

@@ -29,7 +29,15 @@ class Prometheus:
             "scrape_configs": [{"job_name": job, "static_configs": [{"targets": targets}]} for job, targets in jobs.items()],
         }
         (directory / "prometheus.yml").write_text(json.dumps(settings))
-        processes.start("prometheus", ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=prometheus", f"--web.listen-address={ADDRESS}"])
+        processes.start(
+            "prometheus",
+            [
+                "prometheus",
+                "--config.file=prometheus.yml",
+                "--storage.tsdb.path=prometheus",
+                f"--web.listen-address={ADDRESS}",
+            ],
+        )
         await eventually("Prometheus scrapes all nodes and gateways", self._scrapes_all)
         if not (await self._get("rules"))["groups"]:
             raise Mishap("Prometheus has no alerts")
@@ -40,7 +48,10 @@ class Prometheus:
         firing = {json.dumps(alert["labels"], sort_keys=True): alert for alert in alerts if alert["state"] == "firing"}
         new = [alert for labels, alert in firing.items() if labels not in self._firing]
         self._firing = set(firing)
-        return [Alert(time.monotonic(), one["labels"]["alertname"], self._node(one["labels"]), one["annotations"]["summary"]) for one in new]
+        return [
+            Alert(time.monotonic(), one["labels"]["alertname"], self._node(one["labels"]), one["annotations"]["summary"])
+            for one in new
+        ]
 
     def _node(self, labels: dict[str, str]) -> int | None:
         if "peer" in labels:

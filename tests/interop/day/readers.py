@@ -4,6 +4,7 @@ import asyncio
 import base64
 import json
 import socket
+import sys
 import time
 import zlib
 from urllib.parse import quote
@@ -103,7 +104,9 @@ class Consumer:
             if answer.status == 200:
                 self.reading.commits += 1
             else:
-                self.reading.failures.append(Failure(time.monotonic(), self._organisation, "commit", answer.status, answer.reason, answer.text))
+                self.reading.failures.append(
+                    Failure(time.monotonic(), self._organisation, "commit", answer.status, answer.reason, answer.text)
+                )
 
     def checkpoint(self) -> None:
         if (place := Place.of(self.cursor)) != self.reading.start:
@@ -146,7 +149,9 @@ class Parser(Consumer):
             self._crc = zlib.crc32(line, self._crc)
             content = Content.of(base64.b64decode(fields["operation_base64"]))
             place = Place(fields["decree"], fields["index"])
-            self.reading.sightings.append(Sighting(place, fields["client"][:16], content, fields["time_ns"], self._crc))
+            self.reading.sightings.append(
+                Sighting(place, sys.intern(fields["client"]), content, fields["time_ns"], self._crc)
+            )
             self.cursor = fields["cursor"]
 
 

@@ -21,7 +21,9 @@ def enter(keeps_logs: bool) -> Path:
     if os.geteuid() != 0:
         sys.exit("the day needs root, for its namespaces")
     directory = Path(tempfile.mkdtemp(prefix="day-"))
-    scene = subprocess.Popen([*UNSHARE, *sys.orig_argv], env={**os.environ, VARIABLE: str(directory)}, start_new_session=True)
+    scene = subprocess.Popen(
+        [*UNSHARE, *sys.orig_argv], env={**os.environ, VARIABLE: str(directory)}, start_new_session=True
+    )
     interruptions: list[int] = []
 
     def interrupt(number: int, _: object) -> None:

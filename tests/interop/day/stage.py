@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,8 +26,8 @@ from .watch import Watch
 from .web import Endpoint
 from .writers import Caller, Ledger
 
-# docs/disks.md asks for about 2.5 GiB per node at these rates.
-DISK_BYTES_MAX = 16 << 30
+# By docs/disks.md, this suffices for four nodes and a backup at 20 MB/s.
+DISK_BYTES_MAX = 24 << 30
 DISK_CHECK_S = 15
 SUPERVISION_S = 2
 
@@ -68,8 +69,8 @@ class Stage:
                     await scene()
                     for monitor in self._monitors:
                         monitor.cancel()
-            except* Mishap as mishaps:
-                self.history.mishaps += [Incident(time.monotonic(), str(mishap)) for mishap in _leaves(mishaps)]
+            except* Exception as errors:
+                self.history.mishaps += [Incident(time.monotonic(), text) for text in _describe(errors)]
             self.history.ended = self.history.ended or time.monotonic()
             self.history.cpu_s = cpu.seconds() - self._cpu_s_before
             await self._collect_readings()
@@ -174,7 +175,7 @@ def _disk_bytes(directory: Path) -> int:
     return 512 * sum(blocks.values())
 
 
-def _leaves(error: BaseException) -> list[BaseException]:
+def _describe(error: BaseException) -> list[str]:
     if isinstance(error, BaseExceptionGroup):
-        return [leaf for inner in error.exceptions for leaf in _leaves(inner)]
-    return [error]
+        return [text for inner in error.exceptions for text in _describe(inner)]
+    return [str(error) if isinstance(error, Mishap) else "".join(traceback.format_exception(error))]

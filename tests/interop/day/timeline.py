@@ -42,5 +42,7 @@ def _cpu_ticks() -> list[int]:
 
 def _link_bytes() -> list[int]:
     """What the router has sent to each machine, and what it has received from it."""
-    rows = sorted(line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines() if "public" in line)
+    rows = sorted(
+        line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines() if "public" in line
+    )
     return [int(row[column]) for row in rows for column in (9, 1)]

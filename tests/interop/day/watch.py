@@ -12,7 +12,8 @@ from .web import Endpoint
 
 PERIOD_S = 1
 PUNISHMENTS = {"rationed_clients": "rations a client", "wasteful_leaders_total": "suspects a leader of waste"}
-NAMES = ["epoch", "regency", "leader", "ready", "executed_decree", "oldest_decree", "order_lacking_decrees", *PUNISHMENTS]
+OF_A_RUNNING_NODE = ["epoch", "regency", "leader", "ready", "executed_decree", *PUNISHMENTS]
+NAMES = [*OF_A_RUNNING_NODE, "oldest_decree", "order_lacking_decrees"]
 SAMPLE = re.compile(rf"\ntwostep_({'|'.join(NAMES)})(?:{{[^}}]*}})? (\S+)".encode())
 
 
@@ -22,7 +23,7 @@ async def metrics(ops: Endpoint) -> dict[str, int]:
     found: Counter[str] = Counter()
     for name, value in SAMPLE.findall(answer.body):
         found[name.decode()] += int(float(value))
-    return dict(found) if "regency" in found else {}
+    return dict(found) if all(name in found for name in OF_A_RUNNING_NODE) else {}
 
 
 class Watch:

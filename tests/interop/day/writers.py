@@ -55,7 +55,9 @@ class Caller:
         self._gateway = gateway
         self._idle: list[Connection] = []
 
-    async def call(self, request: str, method: str, path: str, body: bytes = b"", append: Append | None = None) -> Answer | None:
+    async def call(
+        self, request: str, method: str, path: str, body: bytes = b"", append: Append | None = None
+    ) -> Answer | None:
         """The answer with status 200, or None if the caller has given up."""
         history = self.ledger.history
         deadline = time.monotonic() + STARVED_S
@@ -73,7 +75,9 @@ class Caller:
                 if answer.status not in RETRIED:
                     return None
                 if now > deadline:
-                    history.starvations.append(Incident(now, f"{request} of {self.organisation} had no success for {STARVED_S} s: {answer.text}"))
+                    history.starvations.append(
+                        Incident(now, f"{request} of {self.organisation} had no success for {STARVED_S} s: {answer.text}")
+                    )
                     return None
                 await asyncio.sleep(RETRY_PAUSE_S)
         finally:
