@@ -225,6 +225,11 @@ class Judge(unittest.TestCase):
         for expiries in [], [70], [70, 290]:
             self.history.expiries = expiries
             self.breaks("the_retention_deletes")
+        for deletions, rules in ([], ["the_retention_deletes"]), ([350], []):
+            self.history.ended = 700
+            self.history.expiries = list(range(0, 700, 100))
+            self.history.deletions = deletions
+            self.breaks(*rules)
 
     def test_operations_succeed(self):
         self.history.mishaps.append(Incident(5, "the backup failed"))

@@ -168,8 +168,9 @@ class History:
     mishaps: list[Incident] = field(default_factory=list)
     cpu_s: Counter[str] = field(default_factory=Counter)
     retention_s: float = 0.0
-    # When the oldest decree that the nodes serve rose.
+    # When the oldest cursor rose, and when the oldest decree on the disks did.
     expiries: list[float] = field(default_factory=list)
+    deletions: list[float] = field(default_factory=list)
     # This organisation uses all limits, so it may be told to wait.
     demanding: str | None = None
     # Its requests that had no success for too long.

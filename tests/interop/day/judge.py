@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 
 from .history import Append, Failure, History, Kind, Lag, Place, Sighting
 
@@ -40,7 +41,7 @@ def all_failures(history: History) -> list[Failure]:
 
 def one_order(history: History) -> Iterator[str]:
     order = _order(history)
-    for before, after in zip(order, order[1:], strict=False):
+    for before, after in pairwise(order):
         if after.place <= before.place:
             yield f"{after.place} follows {before.place}"
     crcs = {one.place: one.stream_crc for one in order}
@@ -163,11 +164,11 @@ def lags_end_in_time(history: History) -> Iterator[str]:
 
 
 def the_retention_deletes(history: History) -> Iterator[str]:
-    # A slow consumer holds operations for about one more retention.
-    times = [history.began, *history.expiries, history.ended]
-    for before, after in zip(times, times[1:], strict=False):
-        if history.retention_s and after - before > 3 * history.retention_s:
-            yield f"{when(history, before)}: nothing expired for {after - before:.0f} s"
+    # A slow consumer holds operations for about one more retention. A deletion also waits for a snapshot.
+    for verb, moments, retentions in ("expired", history.expiries, 3), ("was deleted", history.deletions, 10):
+        for before, after in pairwise([history.began, *moments, history.ended]):
+            if history.retention_s and after - before > retentions * history.retention_s:
+                yield f"{when(history, before)}: nothing {verb} for {after - before:.0f} s"
 
 
 def operations_succeed(history: History) -> Iterator[str]:

@@ -17,7 +17,14 @@ from .payloads import BATCH_BYTES_PER_OPERATION, BATCH_HEADER_BYTES, REQUEST_BYT
 from .processes import Mishap
 from .readers import Consumer, Replica
 from .stage import Setting, Stage
-from .writers import LIGHT_PRODUCERS, STARVED_S, Caller, NamedProducer, light_producer, sleep_until
+from .writers import (
+    LIGHT_PRODUCERS,
+    STARVED_S,
+    Caller,
+    NamedProducer,
+    light_producer,
+    sleep_until,
+)
 
 HEAVY = ORGANISATIONS[0]
 NEIGHBOUR = ORGANISATIONS[1]

@@ -38,6 +38,7 @@ def figures(history: History) -> Iterator[str]:
     yield f"changes of the leader: {len(history.leader_changes)}"
     for change in history.leader_changes:
         yield f"  {when(history, change.at)}: {change.text}"
+    yield f"the retention: {len(history.expiries)} expiries and {len(history.deletions)} deletions seen"
     yield f"alerts: {', '.join(sorted({alert.name for alert in history.alerts})) or 'none'}"
     refusals = Counter((one.organisation, one.request, one.status, one.reason) for one in all_failures(history))
     for (organisation, request, status, reason), count in sorted(refusals.items()):

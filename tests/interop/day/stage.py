@@ -91,12 +91,13 @@ class Stage:
         prometheus = Prometheus(self.cluster)
         await prometheus.start(self.directory, self.processes)
         monitors = [self.watch.follow(node, ops) for node, ops in enumerate(self.cluster.ops)]
-        monitors += [self._supervise(prometheus), self._bound_the_disk()]
+        gateway = next(iter(self.cluster.gateways.values()))[0]
+        monitors += [self.watch.follow_expiry(gateway), self._supervise(prometheus), self._bound_the_disk()]
         self._monitors = [self._group.create_task(monitor) for monitor in monitors]
         self.history.began = time.monotonic()
         self._cpu_s_before = cpu.seconds()
         self.processes.note("the scene begins")
-        return await self.cursor(next(iter(self.cluster.gateways.values()))[0], "newest")
+        return await self.cursor(gateway, "newest")
 
     async def cursor(self, gateway: Endpoint, end: str) -> str:
         answer = await web.ask(gateway, "GET", "/order/end")

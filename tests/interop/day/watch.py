@@ -1,4 +1,4 @@
-"""Reads the nodes' metrics, and records changes of the leader, punishments and expiries."""
+"""Reads the nodes' metrics, and records changes of the leader, punishments and the work of the retention."""
 
 import asyncio
 import re
@@ -7,10 +7,11 @@ from collections import Counter
 
 from . import web
 from .cluster import NODES
-from .history import History, Incident
+from .history import History, Incident, Place
 from .web import Endpoint
 
 PERIOD_S = 1
+EXPIRY_PERIOD_S = 5
 PUNISHMENTS = {"rationed_clients": "rations a client", "wasteful_leaders_total": "suspects a leader of waste"}
 OF_A_RUNNING_NODE = ["epoch", "regency", "leader", "ready", "executed_decree", *PUNISHMENTS]
 NAMES = [*OF_A_RUNNING_NODE, "oldest_decree", "order_lacking_decrees"]
@@ -30,7 +31,7 @@ class Watch:
     def __init__(self, history: History) -> None:
         self._history = history
         self._term: tuple[int, int] | None = None
-        self._oldest = 0
+        self._oldest = 1
         self._leader = 0
         self.executed = [0 for _ in NODES]
 
@@ -40,12 +41,23 @@ class Watch:
             if now := await metrics(ops):
                 self.executed[node] = now["executed_decree"]
                 self._see_leader(now)
-                self._see_expiry(now)
+                self._see_deletion(now)
                 for name, text in PUNISHMENTS.items():
                     if now[name] > before.get(name, 0):
                         self._history.punishments.append(Incident(time.monotonic(), f"node {node} {text}"))
                 before = now
             await asyncio.sleep(PERIOD_S)
+
+    async def follow_expiry(self, gateway: Endpoint) -> None:
+        oldest = None
+        while True:
+            answer = await web.ask(gateway, "GET", "/order/end")
+            if answer.status == 200:
+                place = Place.of(answer.json()["oldest"])
+                if oldest and place > oldest:
+                    self._history.expiries.append(time.monotonic())
+                oldest = place
+            await asyncio.sleep(EXPIRY_PERIOD_S)
 
     def _see_leader(self, now: dict[str, int]) -> None:
         term = (now["epoch"], now["regency"])
@@ -57,8 +69,8 @@ class Watch:
         self._term = term
         self._leader = now["leader"]
 
-    def _see_expiry(self, now: dict[str, int]) -> None:
+    def _see_deletion(self, now: dict[str, int]) -> None:
         # A node that still fetches the order serves less than the retention keeps.
         if now["ready"] and not now.get("order_lacking_decrees") and now.get("oldest_decree", 0) > self._oldest:
             self._oldest = now["oldest_decree"]
-            self._history.expiries.append(time.monotonic())
+            self._history.deletions.append(time.monotonic())
