@@ -52,6 +52,11 @@ fn a_full_quota_refuses_all_appends_and_outlasts_restarts_and_a_restore() {
     assert_fails(&append(&client, "--key k", "x\n"), 65, "quota is full");
     consumers(&testnet, "client-0", "set reader oldest").ok();
 
+    let decree = snapshot(&testnet);
+    (0..4).for_each(|node| testnet.kill(node));
+    testnet.restart(0..4);
+    assert_fails(&append(&client, "--key k", "x\n"), 65, "quota is full");
+
     let (_, port) = gateway_of(&mut testnet, &client, "");
     let generation = post(port, "/order/producers/q", b"").1["generation"].clone();
     let named = format!("generation={}&sequence=0", generation.as_str().unwrap());
@@ -70,10 +75,6 @@ fn a_full_quota_refuses_all_appends_and_outlasts_restarts_and_a_restore() {
         );
     }
 
-    let decree = snapshot(&testnet);
-    (0..4).for_each(|node| testnet.kill(node));
-    testnet.restart(0..4);
-    assert_fails(&append(&client, "--key k", "x\n"), 65, "quota is full");
     let usage = listed(&testnet, &keys).unwrap();
     assert_eq!(
         [&usage["appended_bytes"], &usage["quota_bytes"]],
