@@ -14,6 +14,7 @@ pub(crate) mod producing;
 mod reading;
 mod recording;
 pub(crate) mod retaining;
+pub(crate) mod scheduled;
 mod storing;
 mod visiting;
 
@@ -41,6 +42,7 @@ use self::producing::{Producing, Records};
 use self::reading::Read;
 use self::recording::{Appended, Intent};
 use self::retaining::RetentionCalls;
+use self::scheduled::ScheduledCalls;
 use self::storing::{Parts, StoreUser};
 use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 use crate::checkers::history::Counter;
@@ -70,6 +72,9 @@ pub struct SimClient {
     pub store: StoreUser,
     producing: Option<Producing>,
     pub(crate) retention: RetentionCalls,
+    pub(crate) scheduled: ScheduledCalls,
+    /// When its core has made all signatures so far.
+    pub(crate) busy_until: Time,
     /// Whether the cluster orders a read that got no answer. One with an external state does not.
     pub(crate) orders_questions: bool,
     random: Random,
@@ -254,6 +259,8 @@ impl SimClient {
             store: StoreUser::new(seed, place),
             producing: None,
             retention: RetentionCalls::default(),
+            scheduled: ScheduledCalls::default(),
+            busy_until: Time(0),
             random,
             visit,
             impatience: None,
@@ -298,7 +305,8 @@ impl SimClient {
     }
 
     pub(crate) fn produced(&self) -> Option<&Records> {
-        self.producing.as_ref().map(|producing| &producing.records)
+        let of_bulk = self.scheduled.bulk.as_ref().map(|bulk| &bulk.records);
+        of_bulk.or(self.producing.as_ref().map(|producing| &producing.records))
     }
 
     fn may_produce(&self) -> bool {
@@ -423,6 +431,7 @@ impl SimClient {
         }
         let handles: Vec<SessionHandle> = self.sessions.keys().copied().collect();
         self.send_change(&handles, now);
+        self.send_scheduled(&handles, now);
         for handle in handles {
             self.send_retention_call(handle, now);
             while self.can_call(handle, &self.sessions[&handle])
@@ -471,6 +480,7 @@ impl SimClient {
             link,
             work,
             producing.and_then(Producing::deadline),
+            self.scheduled.deadline(),
             self.core.deadline(),
         ]
         .into_iter()
@@ -577,6 +587,7 @@ impl SimClient {
             }
             self.fx.actions.append(&mut producing.records.actions);
         }
+        self.end_bulk_calls(now);
         for (token, answer) in std::mem::take(&mut self.fx.answers) {
             if self.last_reads.is_empty() {
                 self.handle_answer(token, answer, now);
@@ -587,12 +598,17 @@ impl SimClient {
         for (session, end) in std::mem::take(&mut self.fx.ends) {
             if let End::Call { token, end } = &end {
                 self.note_end(session, *token, end);
+                if self.scheduled.on_end(*token, end) {
+                    self.end_commit(session);
+                    continue;
+                }
             }
             match end {
                 End::Open(Some(id)) => {
                     let session = self.sessions.get_mut(&session);
                     let session = session.expect("a session of this client");
                     session.id = Some(id);
+                    self.scheduled.wake();
                     session.appends = std::mem::take(&mut self.store.unsettled);
                     self.first_sessions
                         .insert(id, *self.first_session.get_or_insert(id));

@@ -8,6 +8,7 @@
 //! | `SyncedLost` | none, and each file may lose its last synced writes |
 //! | `AllLost` | an empty disk |
 
+mod capacity;
 mod content;
 mod rot;
 mod sector;
@@ -24,6 +25,7 @@ use std::time::SystemTime;
 use twostep_engine::__private::{Access, FileSystem, Metadata};
 use twostep_engine::disk::folder::{File, Folder};
 
+use self::capacity::Capacity;
 use self::content::Content;
 pub(crate) use self::rot::Bit;
 pub(crate) use self::sector::Remains;
@@ -31,7 +33,7 @@ use self::tree::{Inode, Tree};
 use crate::disk::DiskFate;
 use crate::random::Random;
 
-/// The free space of a disk that is not full.
+/// The free space of a disk that is neither limited nor full.
 const FREE_BYTES: u64 = 1 << 40;
 /// What Linux answers if a disk cannot read a sector.
 const EIO: i32 = 5;
@@ -52,6 +54,7 @@ struct Disk {
     changes_left: Option<u32>,
     has_failed: bool,
     failing: Option<ErrorKind>,
+    capacity: Option<Capacity>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +74,7 @@ impl SimFileSystem {
             changes_left: None,
             has_failed: false,
             failing: None,
+            capacity: None,
         };
         SimFileSystem {
             disk: Arc::new(Mutex::new(disk)),
@@ -286,8 +290,9 @@ impl Folder for Handle {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let is_full = self.files.begin(Call::Read)?.failing == Some(ErrorKind::StorageFull);
-        Ok(if is_full { 0 } else { FREE_BYTES })
+        let disk = self.files.begin(Call::Read)?;
+        let is_full = disk.failing == Some(ErrorKind::StorageFull);
+        Ok(if is_full { 0 } else { disk.free_bytes() })
     }
 
     fn path(&self) -> &Path {
@@ -325,6 +330,7 @@ impl File for SimFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.check_room(bytes)?;
         self.begin_change()?.set_len(position(bytes)?);
         Ok(())
     }
@@ -343,6 +349,7 @@ impl File for SimFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.check_room(offset.saturating_add(bytes.len() as u64))?;
         self.begin_change()?.write(bytes, position(offset)?);
         Ok(())
     }

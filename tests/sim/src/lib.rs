@@ -36,6 +36,7 @@ pub mod byzantine;
 pub mod checkers;
 pub mod client;
 mod computer;
+mod connections;
 pub mod describe;
 pub mod disk;
 pub mod factory;
@@ -75,7 +76,9 @@ pub mod __private {
     use twostep_engine::types::NodeId;
 
     use crate::scenario::Mix;
+    pub use crate::scenario::day::{Burst, Day, DayEvent};
     pub use crate::scenario::layout::{Layout, ScenarioInLayout};
+    pub use crate::scenario::resources::{Resources, SignatureCosts};
     use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
@@ -86,6 +89,11 @@ pub mod __private {
     /// What `twostep sim --faults all` runs for a seed.
     pub fn draw_mixed(mix: &Mix, seed: u64) -> ScenarioInLayout {
         mix.draw(seed)
+    }
+
+    /// The ordinary day of a seed, also if [`draw_mixed`] gives that seed another world.
+    pub fn draw_day(seed: u64) -> ScenarioInLayout {
+        ScenarioInLayout::of_day(seed)
     }
 
     pub fn jump_timers(world: &mut World<'_>, node: NodeId, by: Duration) {

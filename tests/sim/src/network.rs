@@ -234,7 +234,7 @@ impl Network {
         }
     }
 
-    fn arrival(&mut self, now: Time) -> Time {
+    pub(crate) fn arrival(&mut self, now: Time) -> Time {
         let profile = self.profile;
         let mut delay = self
             .random

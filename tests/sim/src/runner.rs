@@ -16,6 +16,8 @@
 //!    A missing link must cost little, and a lying client must not depose correct leaders. Then all
 //!    writers die, and the leader too. A fresh read and a new follower must get all that was acknowledged.
 //!    At last, f+1 learners alone must serve the order.
+//!
+//! An ordinary day has its own course instead (`world/day/`).
 
 mod progress_start;
 
@@ -215,6 +217,10 @@ fn trace_world(mut world: World<'_>, seed: u64, out: &mut dyn Write) -> io::Resu
     if world.layout == Layout::SeparateLearners {
         writeln!(out, "separate learners, in place of the topology")?;
     }
+    writeln!(out, "{:?}", world.resources)?;
+    if let Some(day) = &world.day {
+        writeln!(out, "{day:#?}")?;
+    }
     let mut write_lines = |world: &mut World<'_>| {
         let mut lines = world.take_lines().into_iter();
         lines.try_for_each(|line| writeln!(out, "{line}"))
@@ -391,6 +397,12 @@ fn run_guarded(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<
 }
 
 fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
+    if let Some(day) = world.day.clone() {
+        world.run_day(day, seed)?;
+        world.compare_states()?;
+        world.judge_guarantees()?;
+        return Ok(0);
+    }
     let checkpoints = CHECKPOINTS_MIN * world.scenario.limits.checkpoint_every;
     let enough = |world: &World<'_>| {
         world.committed >= OPERATIONS_MIN && world.certified.0 >= checkpoints && !world.has_faults()

@@ -6,12 +6,14 @@
 mod byzantine;
 mod clients;
 mod clocks;
+pub(crate) mod day;
 mod epochs;
 pub(crate) mod layout;
 mod links;
 mod mix;
 mod producers;
 mod rare_lies;
+pub(crate) mod resources;
 mod restarts;
 mod schemes;
 mod versions;

@@ -17,7 +17,9 @@ mod catching_up;
 mod clients;
 mod clock_jumps;
 mod clocks;
+mod connected;
 mod copies;
+mod day;
 mod distant;
 mod drip;
 #[cfg(test)]
@@ -51,10 +53,12 @@ pub(crate) mod rogue;
 mod rot;
 mod salvaging;
 mod scale;
+mod signing;
 mod situations;
 mod standstill;
 mod states;
 mod steadiness;
+mod traffic;
 mod watch;
 mod watching;
 mod wrong_program;
@@ -87,6 +91,7 @@ use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retention::Retaining;
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
+use self::traffic::Traffic;
 use self::watch::SimWatch;
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
@@ -95,13 +100,16 @@ use crate::checkers::order::OrderChecker;
 use crate::checkers::statements::StatementChecker;
 use crate::checkers::{Finding, Violation};
 use crate::client::{ClientAction, SimClient, is_trusted};
+use crate::connections::Connections;
 use crate::factory::NodeFactory;
 use crate::membership::Membership;
 use crate::network::{End, Network};
 use crate::random::Random;
 use crate::reached::Reached;
 use crate::scale_model::{ClientPart, Volume};
+use crate::scenario::day::Day;
 use crate::scenario::layout::{Layout, ScenarioInLayout};
+use crate::scenario::resources::Resources;
 use crate::scenario::{Fault, Scenario};
 use crate::topology::{PerNode, client_identity, configuration_of, node_id};
 use crate::trace::Trace;
@@ -113,6 +121,8 @@ const TICKS_AT_ONCE_MAX: usize = 1000;
 pub struct World<'f> {
     pub scenario: Scenario,
     pub(crate) layout: Layout,
+    pub(crate) resources: Resources,
+    pub(crate) day: Option<Day>,
     factory: &'f dyn NodeFactory,
     /// That of the newest epoch.
     configuration: Arc<Configuration>,
@@ -144,6 +154,9 @@ pub struct World<'f> {
     asker: Asker,
     clocks: Clocks,
     network: Network,
+    /// Only a day has them. Each message has the runs of its sender and its receiver.
+    connections: Option<Connections<((u32, u32), ScheduledEvent)>>,
+    traffic: Traffic,
     execution_random: Random,
     snapshot_random: Random,
     /// For the messages about the order between nodes. Only a world with an operator carries them.
@@ -256,6 +269,8 @@ impl<'f> World<'f> {
         ScenarioInLayout {
             mut scenario,
             layout,
+            resources,
+            day,
         }: ScenarioInLayout,
         seed: u64,
         factory: &'f dyn NodeFactory,
@@ -330,6 +345,8 @@ impl<'f> World<'f> {
             clients,
             clocks: Clocks::new(&scenario.clocks, nodes),
             network: Network::new(scenario.links, Random::fork(seed, "network")),
+            connections: day.as_ref().map(|day| Connections::new(day.link_rate)),
+            traffic: Traffic::default(),
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
             order_random: has_operator.then(|| Random::fork(seed, "about the order")),
@@ -375,6 +392,8 @@ impl<'f> World<'f> {
             pool,
             scenario,
             layout,
+            resources,
+            day,
         };
         if has_operator {
             world.draw_late_messages(seed);
@@ -490,6 +509,10 @@ impl<'f> World<'f> {
                 NodeEvent::Tick => self.tick(node),
                 NodeEvent::Task(task) => self.run_task(node, task),
             },
+            ScheduledEvent::Transmit(path) => {
+                self.transmit(path);
+                Ok(())
+            }
             ScheduledEvent::ClientTurn(client) => self.client_turn(client),
             ScheduledEvent::Restart(node) => self.rejoin(node),
             ScheduledEvent::Slip(slips) => {
@@ -541,6 +564,10 @@ impl<'f> World<'f> {
             }
             _ => self.intercept(from, to, bytes).unwrap_or(1),
         };
+        if self.connections.is_some() && copies > 0 {
+            let arrival = self.arrival_of(from, to, bytes, volume);
+            return self.send_connected((from, to), bytes.len(), arrival);
+        }
         let mut lost = true;
         for _ in 0..copies {
             for at in self.arrivals(from, to, volume) {
@@ -554,16 +581,20 @@ impl<'f> World<'f> {
     }
 
     fn schedule_arrival(&mut self, at: Time, from: End, to: End, bytes: &Body, volume: Volume) {
-        let event = ScheduledEvent::Message {
+        let event = self.arrival_of(from, to, bytes, volume);
+        self.copy_for_later(&event);
+        self.queue.push(at, event);
+    }
+
+    fn arrival_of(&self, from: End, to: End, bytes: &Body, volume: Volume) -> ScheduledEvent {
+        ScheduledEvent::Message {
             from,
             to,
             runs: (self.run_of(from), self.run_of(to)),
             epoch: self.epoch_of(from),
             volume,
             bytes: bytes.clone(),
-        };
-        self.copy_for_later(&event);
-        self.queue.push(at, event);
+        }
     }
 }
 

@@ -42,7 +42,7 @@ fn mixed_seeds_change_such_clusters_under_faults() {
 #[test]
 fn some_seeds_have_f_liars_among_the_learners_and_f_among_the_acceptors() {
     let mut most = [0; 2];
-    for (seed, ScenarioInLayout { scenario, layout }) in drawn_from(0) {
+    for (seed, ScenarioInLayout { scenario, layout, .. }) in drawn_from(0) {
         let roles = layout.roles(&scenario);
         let liars = scenario.byzantine_nodes.iter();
         let liars = Vec::from_iter(liars.filter_map(|one| roles.get(usize::from(one.node.0))));
@@ -65,7 +65,7 @@ fn an_idle_cluster_changes_its_nodes_under_a_leader_that_does_not_learn() {
         (scenario.few_learners, scenario.spares) = (true, 1);
         (scenario.limits.window, scenario.limits.checkpoint_every) = (8, 4);
         let (t0, layout) = (scenario.tuning.t0, Layout::SeparateLearners);
-        let mut world = ScenarioInLayout { scenario, layout }.world(seed, &Honest);
+        let mut world = ScenarioInLayout::new(scenario, layout).world(seed, &Honest);
         open_sessions(&mut world);
         world.hand_over(LEADER).unwrap();
         assert_eq!(world.run(t0 * 4, |_| false), Ok(false));

@@ -122,6 +122,20 @@ impl Tree {
         bytes.sum()
     }
 
+    /// A file with several names counts once, and one without a name is free.
+    pub fn allocated_bytes(&self, block_bytes: u64) -> u64 {
+        let all = self.folders.iter().flat_map(|names| names.present.values());
+        let files = all.filter_map(|inode| match inode {
+            Inode::File(content) => {
+                let content = lock(content);
+                Some((content.inode, content.len as u64))
+            }
+            Inode::Folder(_) => None,
+        });
+        let lengths = BTreeMap::from_iter(files).into_values();
+        lengths.map(|len| len.next_multiple_of(block_bytes)).sum()
+    }
+
     pub fn new_file(&mut self) -> Inode {
         self.files_created += 1;
         Inode::File(Arc::new(Mutex::new(Content::new(self.files_created))))

@@ -6,6 +6,8 @@ use twostep_engine::configuration::Roles;
 use twostep_engine::quorum::FaultModel;
 
 use super::Scenario;
+use super::day::{self, Day};
+use super::resources::Resources;
 use crate::topology::{Classes, Topology};
 
 /// What gives the nodes of a world their roles.
@@ -17,17 +19,37 @@ pub enum Layout {
     SeparateLearners,
 }
 
-/// A scenario and its layout. Only the layout knows the roles, not [`Scenario::roles`].
+/// A scenario and the draws that it cannot name. Only the layout knows the roles, not [`Scenario::roles`].
 #[derive(Clone, Debug)]
 pub struct ScenarioInLayout {
     pub scenario: Scenario,
     pub layout: Layout,
+    pub resources: Resources,
+    /// With a day, the run has its events and oracles in place of the usual phases.
+    pub day: Option<Day>,
 }
 
 impl ScenarioInLayout {
     pub fn by_topology(scenario: Scenario) -> ScenarioInLayout {
-        let layout = Layout::ByTopology;
-        ScenarioInLayout { scenario, layout }
+        ScenarioInLayout::new(scenario, Layout::ByTopology)
+    }
+
+    pub(crate) fn of_day(seed: u64) -> ScenarioInLayout {
+        let (scenario, resources, day) = day::draw(seed);
+        ScenarioInLayout {
+            resources,
+            day: Some(day),
+            ..ScenarioInLayout::by_topology(scenario)
+        }
+    }
+
+    pub fn new(scenario: Scenario, layout: Layout) -> ScenarioInLayout {
+        ScenarioInLayout {
+            scenario,
+            layout,
+            resources: Resources::default(),
+            day: None,
+        }
     }
 }
 

@@ -5,9 +5,13 @@ use twostep_engine::quorum::FaultModel;
 
 use super::layout::{Layout, ScenarioInLayout};
 use super::rare_lies::SHARD_LIAR;
+use super::resources::Resources;
 use super::{EpochChanges, Fault, FaultKind, Faults, Scenario, SimOptions};
 use crate::random::Random;
 use crate::topology::Topology;
+
+/// Of the mixed seeds whose options allow an ordinary day.
+const DAYS_PER_MILLE: u64 = 80;
 
 /// The choices that hold for all seeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,12 +24,15 @@ pub struct Mix {
 
 impl Mix {
     /// The scenario of a seed in one of the topologies. For some seeds, `twostep sim` runs one with
-    /// separate learners instead.
+    /// separate learners, or an ordinary day, instead.
     pub fn scenario(&self, seed: u64) -> Scenario {
         self.scenario_in(Layout::ByTopology, &self.options(seed), seed)
     }
 
     pub(crate) fn draw(&self, seed: u64) -> ScenarioInLayout {
+        if self.allows_day() && Random::fork(seed, "mix day").chance(DAYS_PER_MILLE) {
+            return ScenarioInLayout::of_day(seed);
+        }
         let mut options = self.options(seed);
         // As `testnet` does, the draw refuses mode `lean` and tentative execution.
         let may_separate = options.model != Some(FaultModel::Lean)
@@ -38,7 +45,22 @@ impl Mix {
             (options.topology, options.tentative) = (Some(Topology::Separate), false);
         }
         let scenario = self.scenario_in(layout, &options, seed);
-        ScenarioInLayout { scenario, layout }
+        ScenarioInLayout {
+            resources: Resources::draw(&scenario, seed),
+            ..ScenarioInLayout::new(scenario, layout)
+        }
+    }
+
+    /// A day has four nodes in mode `lean`, and none of the features that flags can demand.
+    fn allows_day(&self) -> bool {
+        let fixed = self.fixed;
+        let open = SimOptions {
+            model: fixed.model.filter(|model| *model == FaultModel::Lean),
+            f: fixed.f.filter(|f| *f == 1),
+            faults: fixed.faults,
+            ..SimOptions::default()
+        };
+        fixed == open && !self.fixes_learners
     }
 
     fn scenario_in(&self, layout: Layout, options: &SimOptions, seed: u64) -> Scenario {

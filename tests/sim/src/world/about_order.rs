@@ -10,7 +10,7 @@ use twostep_engine::order::messages::{Answer, Content};
 use twostep_engine::types::{NodeId, Party};
 
 use super::World;
-use super::queue::NodeEvent;
+use super::queue::{NodeEvent, ScheduledEvent};
 use crate::checkers::Finding;
 use crate::computer::instant;
 use crate::network::End;
@@ -51,6 +51,16 @@ impl World<'_> {
             );
         }
         let ends = (End::Node(from), End::Node(to));
+        if self.connections.is_some() {
+            let (len, run) = (bytes.len(), self.nodes[to].run);
+            let event = NodeEvent::AboutOrder(from, bytes);
+            let arrival = ScheduledEvent::Node {
+                node: to,
+                run,
+                event,
+            };
+            return self.send_connected(ends, len, arrival);
+        }
         let Some(mut at) = self.network.side_arrival(self.now, ends, random) else {
             return;
         };
@@ -75,6 +85,11 @@ impl World<'_> {
     ) -> Result<(), Finding> {
         if !self.cluster_of(node).nodes().contains(from) {
             return Ok(());
+        }
+        match KINDS[usize::from(bytes[1])] {
+            "answer" => self.traffic.on_received(node, bytes.len()),
+            "notice" => self.traffic.on_notice(from, &bytes[2..]),
+            _ => {}
         }
         self.trace.event(TraceEvent::Arrived, node, bytes);
         self.trace.line(|| {

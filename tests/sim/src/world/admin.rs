@@ -148,6 +148,7 @@ impl World<'_> {
     /// A correct learner is the first to deliver a decree.
     pub(super) fn on_ordered(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         self.retried.ordered(batch);
+        self.traffic.on_ordered(batch.body().len());
         let execution = self.witness(decree, batch);
         let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
         self.history

@@ -38,6 +38,8 @@ use crate::trace::TraceEvent;
 pub(super) const FOLDER: &str = "/node";
 /// A machine that dies in a turn of a task does so within this many calls of its disk.
 const LAST_CALLS_MAX: u64 = 6;
+/// A short day fills several such segments of the journal.
+const DAY_SEGMENT_BYTES: u64 = 4 << 20;
 
 impl World<'_> {
     pub(super) fn new_node(&self, id: NodeId, seed: u64) -> Node {
@@ -64,10 +66,16 @@ impl World<'_> {
         if self.operator.is_some() {
             draw_options(&mut options, seed, &mut fork("options"));
         }
+        if self.day.is_some() {
+            options.journal_segment_bytes = DAY_SEGMENT_BYTES;
+        }
         if self.is_external {
             options.state = StateForm::Memory;
         }
         let computer = Computer::new(SimFileSystem::new(fork("files")), fork("platform"));
+        if let Some(bytes) = self.resources.disk_bytes {
+            computer.disk.limit(bytes);
+        }
         if self.operator.is_some() {
             computer.second.set(self.second());
         }

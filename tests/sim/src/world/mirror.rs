@@ -105,6 +105,7 @@ impl World<'_> {
         let mut random = Random::fork(seed, "mirror");
         let is_slow = self.answer_times.is_some();
         let is_late = !random.chance(if is_slow { SLOW_PER_MILLE } else { PER_MILLE });
+        let is_late = is_late && self.day.is_none();
         // Only an operator sets a retention.
         (!is_late || self.has_operator()).then(|| {
             let fork = |what| Random::fork(seed, what);

@@ -1,6 +1,6 @@
 //! What a world knows of one node.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -62,6 +62,8 @@ pub(super) struct Node {
     pub tick_at: Option<Time>,
     /// When its core has done what waits for it.
     pub busy_until: Time,
+    /// What its newest signatures cost, until the world adds that to `busy_until`.
+    pub unpaid_ns: Rc<Cell<u64>>,
     /// How long its core has worked.
     pub worked: Duration,
     /// Counts restarts. Events for an earlier run are void.
@@ -114,6 +116,7 @@ impl Node {
             backlog: VecDeque::new(),
             tick_at: None,
             busy_until: Time(0),
+            unpaid_ns: Rc::default(),
             worked: Duration::ZERO,
             run: 0,
             epoch: 0,

@@ -65,6 +65,7 @@ impl<'f> World<'f> {
         };
         self.check_signatures(node, message.signatures());
         self.note_message(from, &message);
+        self.traffic.on_message(node, &message);
         let party = match from {
             End::Node(from) => Party::Node(from),
             End::Client(client) => Party::Client(self.clients[client].id()),
@@ -181,6 +182,7 @@ impl<'f> World<'f> {
         call(&mut host, &mut watcher);
         let (finding, deadline) = (watcher.finding, host.deadline());
         self.nodes[node].host = Some(host);
+        self.pay_for_signatures(node);
         self.schedule_woken(node);
         if let Some(deadline) = deadline {
             self.schedule_tick(node, time_of(deadline).max(self.now));

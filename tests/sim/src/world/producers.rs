@@ -66,7 +66,7 @@ impl World<'_> {
         bytes: &Body,
     ) -> bool {
         // The bounds on progress after the faults assume clients that keep retrying.
-        let is_early = self.committed < OPERATIONS_MIN * 2 / 3;
+        let is_early = self.committed < OPERATIONS_MIN * 2 / 3 && self.day.is_none();
         let producers = &mut self.producers;
         let Some(records) = self.clients[client]
             .produced()

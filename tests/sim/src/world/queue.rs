@@ -7,6 +7,7 @@ use std::collections::BinaryHeap;
 use twostep_engine::types::{NodeId, Time};
 use twostep_net::pool::Body;
 
+use crate::connections::Path;
 use crate::network::End;
 use crate::scale_model::Volume;
 use crate::scenario::Slips;
@@ -73,6 +74,8 @@ pub(super) enum ScheduledEvent {
         run: u32,
         event: NodeEvent,
     },
+    /// A connection may send its next piece.
+    Transmit(Path),
     ClientTurn(usize),
     Restart(NodeId),
     /// The next clock slips.

@@ -45,9 +45,10 @@ impl World<'_> {
     /// answers to the node's own questions.
     pub(super) fn turn_ends(&self, node: NodeId) -> Time {
         let turn_ends = Time(self.now.0 + self.scenario.turn_ns);
+        let busy_until = self.nodes[node].busy_until;
         match self.scenario.scale {
-            Some(_) => turn_ends.max(Time(self.nodes[node].busy_until.0 + 1)),
-            None => turn_ends,
+            Some(_) => turn_ends.max(Time(busy_until.0 + 1)),
+            None => turn_ends.max(busy_until),
         }
     }
 
@@ -81,6 +82,7 @@ impl World<'_> {
             End::Node(node) => self.work(node, |scale| scale.costs.of(volume)),
             End::Client(_) => self.now,
         };
+        let sent_at = sent_at.max(self.ready_at(from));
         self.network.arrivals(sent_at, from, to, volume.bytes)
     }
 

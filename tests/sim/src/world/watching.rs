@@ -110,15 +110,18 @@ impl Simulator for Watcher<'_, '_> {
         let learns = beginning.setup.configuration.learners().contains(self.node);
         let lacks_state = learns && beginning.lacks_state;
         self.next = Some((beginning.setup.disk_history, lacks_state));
-        self.world.next_machine(Beginning {
+        let machine = self.world.next_machine(Beginning {
             lacks_state,
             ..beginning
-        })
+        });
+        self.world.charged(self.node, machine)
     }
 
     fn restore(&mut self, from: Restoration<'_>) -> Result<Box<dyn Machine>, RestoreError> {
-        self.world
-            .restored_machine(self.node, from, &mut self.finding)
+        let machine = self
+            .world
+            .restored_machine(self.node, from, &mut self.finding)?;
+        Ok(self.world.charged(self.node, machine))
     }
 
     fn on_input(&mut self, input: &Input<'_>) {

@@ -63,6 +63,14 @@ impl Gateway {
         self.waiting.push_back(request);
     }
 
+    /// Gives its session away, if that is open.
+    pub fn take_session(&mut self) -> Option<SessionHandle> {
+        match std::mem::take(&mut self.session) {
+            Session::Open(session) => Some(session),
+            _ => None,
+        }
+    }
+
     pub fn turn(&mut self, core: &mut ClientCore, fx: &mut dyn ClientEffects, now: Time) {
         self.needs_turn = false;
         while !self.waiting.is_empty() {

@@ -7,6 +7,7 @@
 //!
 //! Processes with one identity fence each other, and share the generations of `ledger` that they read.
 
+pub(crate) mod bulk;
 mod gateway;
 pub(super) mod outcome;
 mod records;

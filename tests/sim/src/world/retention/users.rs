@@ -136,14 +136,24 @@ impl World<'_> {
     }
 
     fn draw_change_of_retention(&mut self) -> RetentionRequest {
-        let own = &mut self.retaining;
-        let random = &mut own.random;
+        let random = &mut self.retaining.random;
         let retention = match random.below(8) {
             0 => Retention::Forever,
             1..=3 => Retention::Seconds(*random.pick(&[0, 1, 1, 1, 2, 5, 86_400])),
             _ => Retention::Bytes(*random.pick(&[0, 1, 2000, 4000, 8000, 16_000, 64_000])),
         };
         let consumer_hold = *random.pick(&[0, 2000, 8000, 32_000, 4 << 30]);
+        self.sign_retention(retention, consumer_hold)
+    }
+
+    pub(in crate::world) fn set_retention(&mut self, retention: Retention, consumer_hold: u64) {
+        let request = self.sign_retention(retention, consumer_hold);
+        self.clients[ADMIN].retention.unsent = Some(request.to_bytes());
+        self.schedule_turn(ADMIN, self.now);
+    }
+
+    fn sign_retention(&mut self, retention: Retention, consumer_hold: u64) -> RetentionRequest {
+        let own = &mut self.retaining;
         let change = RetentionChange {
             number: own.ledger.changes() + 1,
             setting: RetentionSetting {

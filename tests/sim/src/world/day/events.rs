@@ -1,0 +1,208 @@
+//! The events of a day. The load goes on during each, and the next one waits until the cluster is whole.
+
+use std::time::Duration;
+
+use twostep_engine::__private::Space;
+use twostep_engine::types::{NodeId, Time};
+
+use super::fairness::{Leaders, TimedBurst};
+use super::{SECOND, TICK, Today, Verdict, WAIT_MAX};
+use crate::client::scheduled::Request;
+use crate::disk::DiskFate;
+use crate::scenario::day::{DayEvent, IMPORTER};
+
+/// How long a process takes to start again.
+const RESTART: Duration = Duration::from_millis(500);
+
+impl Today<'_, '_> {
+    pub(super) fn run_event(&mut self, event: DayEvent) -> Verdict {
+        self.world.trace.line(|| format!("the day: {event:?}"));
+        let nodes = Vec::from_iter(self.world.configuration.nodes().iter());
+        let node = *self.random.pick(&nodes);
+        let situation = match event {
+            DayEvent::Burst => {
+                self.burst_beside_neighbours()?;
+                "day with a burst"
+            }
+            DayEvent::RepeatedImport => {
+                self.repeat_import()?;
+                "day with a repeated import"
+            }
+            DayEvent::Outage(lasting) => {
+                self.restart(node, lasting)?;
+                "day with an outage"
+            }
+            DayEvent::RollingRestart => {
+                for node in nodes {
+                    self.restart(node, RESTART)?;
+                }
+                "day with a rolling restart"
+            }
+            DayEvent::Backup => {
+                self.back_up(node)?;
+                "day with a backup"
+            }
+            DayEvent::Replacement => {
+                self.replace(node)?;
+                "day with a replacement"
+            }
+            DayEvent::SlowConsumer => {
+                self.consume_slowly()?;
+                "day with a slow consumer"
+            }
+            DayEvent::FullDisks { exhausts } => {
+                self.fill_disks(if exhausts {
+                    Space::Exhausted
+                } else {
+                    Space::Short
+                })?;
+                "day with full disks"
+            }
+        };
+        self.world.reached.note(situation);
+        Ok(())
+    }
+
+    /// Lets `event` change the leader, and notes `situation` if it does.
+    fn with_any_leader<T>(
+        &mut self,
+        situation: &'static str,
+        event: impl FnOnce(&mut Self) -> Verdict<T>,
+    ) -> Verdict<(T, bool)> {
+        self.judge_leaders()?;
+        let before = self.leaders.take();
+        let result = event(self)?;
+        // The nodes may have voted for a change that has not happened yet.
+        self.pass(SECOND / 2)?;
+        self.leaders = Some(Leaders::of(self.world));
+        let has_changed = self.leaders != before;
+        self.world.reached.note_times(situation, has_changed.into());
+        Ok((result, has_changed))
+    }
+
+    /// None if the leader has changed meanwhile.
+    pub(super) fn time_burst(&mut self) -> Verdict<Option<TimedBurst>> {
+        let (timed, has_changed) = self.with_any_leader("burst changed the leader", |today| {
+            let (world, burst) = (&mut *today.world, today.plan.burst);
+            let (began, ordered) = (world.now, world.traffic.ordered_bytes());
+            let bulk = world.clients[IMPORTER].scheduled.bulk.as_mut();
+            let bulk = bulk.expect("the importer has a producer");
+            bulk.push(burst.operations, burst.operation_bytes, began);
+            world.schedule_turn(IMPORTER, began);
+            today.await_that("the burst is appended", |world| world.bulk().unsettled == 0)?;
+            Ok(TimedBurst {
+                took: today.world.now.since(began),
+                ordered_bytes: today.world.traffic.ordered_bytes() - ordered,
+            })
+        })?;
+        Ok((!has_changed).then_some(timed))
+    }
+
+    /// The importer rests before it, so that only the other clients differ from its burst alone.
+    fn burst_beside_neighbours(&mut self) -> Verdict {
+        self.load.is_import_paused = true;
+        self.pass(SECOND)?;
+        let beside = self.time_burst()?;
+        self.load.is_import_paused = false;
+        match self.alone.zip(beside) {
+            Some((alone, beside)) => self.judge_neighbours(alone, beside),
+            None => Ok(()),
+        }
+    }
+
+    fn repeat_import(&mut self) -> Verdict {
+        self.load.repeat_import();
+        while !self.load.repeats.is_empty() {
+            self.pass(TICK)?;
+        }
+        self.await_that("the repeated import has its answers", |world| {
+            let mut calls = world.clients[IMPORTER].scheduled.unanswered();
+            !calls.any(|call| matches!(call.request, Request::Append { is_repeat: true, .. }))
+        })
+    }
+
+    fn restart(&mut self, node: NodeId, after: Duration) -> Verdict {
+        let fate = *self.random.pick(&[DiskFate::Kept, DiskFate::TailLost]);
+        self.world.crash_and_restart(node, fate, Some(after));
+        self.await_return(node)
+    }
+
+    /// The power of the node fails after the backup, and a new cluster begins with the copy.
+    fn back_up(&mut self, node: NodeId) -> Verdict {
+        self.await_that("a snapshot is certified", |world| world.snapshot.0 > 0)?;
+        self.pass(SECOND)?;
+        let done = self.world.back_up(node, "/restored", RESTART);
+        done.map_err(|finding| self.world.violation(finding))?;
+        self.await_return(node)
+    }
+
+    /// The node has just stopped.
+    fn await_return(&mut self, node: NodeId) -> Verdict {
+        let event = |today: &mut Self| {
+            let had = today.world.executed_by(node);
+            today.cut_clients_off(Some(node));
+            today.await_that("the node runs again", |world| world.nodes[node].is_up)?;
+            today.cut_clients_off(None);
+            // A power cut may have taken some of what it had.
+            today.judge_return(node, had.min(today.world.delivered_by(node)))
+        };
+        self.with_any_leader("restart changed the leader", event)
+            .map(drop)
+    }
+
+    fn cut_clients_off(&mut self, node: Option<NodeId>) {
+        for client in 0..self.world.scenario.clients.count {
+            self.world.set_unreached(client, node);
+        }
+    }
+
+    fn replace(&mut self, old: NodeId) -> Verdict {
+        let event = |today: &mut Self| {
+            today.world.replace_node(old);
+            today.await_that("the new node has the state", |world| !world.changes())
+        };
+        self.with_any_leader("replacement changed the leader", event)
+            .map(drop)
+    }
+
+    /// Appends may wait meanwhile, but none may fail, and all must go on afterwards.
+    fn fill_disks(&mut self, level: Space) -> Verdict {
+        let event = |today: &mut Self| {
+            let (nodes, began) = (today.world.configuration.nodes(), today.world.now);
+            today.excused_until = Time(u64::MAX / 2);
+            loop {
+                let world = &*today.world;
+                let with_room = nodes
+                    .iter()
+                    .filter(|node| world.traffic.space_of(*node) < level);
+                let with_room = Vec::from_iter(with_room);
+                if with_room.is_empty() {
+                    break;
+                }
+                if world.now.since(began) > WAIT_MAX {
+                    return today.unfair(format!("{with_room:?} never report {level:?} disks"));
+                }
+                for node in with_room {
+                    world.nodes[node].computer.disk.fill_a_little();
+                }
+                today.pass(TICK)?;
+            }
+            today.world.reached.note(match level {
+                Space::Exhausted => "all disks exhausted",
+                _ => "all disks short",
+            });
+            today.pass(SECOND * 2)?;
+            for node in nodes.iter() {
+                today.world.nodes[node].computer.disk.remove_filling();
+            }
+            today.excused_until = today.world.now;
+            let freed = today.world.now;
+            today.await_that("the calls that met full disks have answers", |world| {
+                let mut calls = world.clients.iter().flat_map(|it| it.scheduled.unanswered());
+                calls.all(|call| call.since > freed)
+            })
+        };
+        self.with_any_leader("full disks changed the leader", event)
+            .map(drop)
+    }
+}
