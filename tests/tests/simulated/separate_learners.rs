@@ -42,7 +42,13 @@ fn mixed_seeds_change_such_clusters_under_faults() {
 #[test]
 fn some_seeds_have_f_liars_among_the_learners_and_f_among_the_acceptors() {
     let mut most = [0; 2];
-    for (seed, ScenarioInLayout { scenario, layout, .. }) in drawn_from(0) {
+    for (
+        seed,
+        ScenarioInLayout {
+            scenario, layout, ..
+        },
+    ) in drawn_from(0)
+    {
         let roles = layout.roles(&scenario);
         let liars = scenario.byzantine_nodes.iter();
         let liars = Vec::from_iter(liars.filter_map(|one| roles.get(usize::from(one.node.0))));

@@ -104,6 +104,10 @@ impl SimClient {
         self.scheduled.bulk = Some(Bulk::new(self.id(), self.place));
     }
 
+    pub(crate) fn retransmitted_bundles(&self) -> u64 {
+        self.core.counters().retries
+    }
+
     pub(super) fn send_scheduled(&mut self, handles: &[SessionHandle], now: Time) {
         self.scheduled.needs_turn = false;
         if let Some(bulk) = &mut self.scheduled.bulk {

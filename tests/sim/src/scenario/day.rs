@@ -69,7 +69,9 @@ pub enum DayEvent {
     /// A named consumer begins at the oldest operations, and falls behind the retention.
     SlowConsumer,
     /// Another program fills all disks until the gate shuts, and then removes its files.
-    FullDisks { exhausts: bool },
+    FullDisks {
+        exhausts: bool,
+    },
 }
 
 pub(super) fn draw(seed: u64) -> (Scenario, Resources, Day) {
@@ -153,7 +155,7 @@ fn draw_limits(is_crowded: bool, random: &mut Random) -> Limits {
     Limits {
         window,
         checkpoint_every: window / 2,
-        snapshot_every: *random.pick(&[256, 512]),
+        snapshot_every: *random.pick(&[128, 256]),
         ..Limits::default()
     }
 }

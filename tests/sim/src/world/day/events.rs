@@ -80,22 +80,29 @@ impl Today<'_, '_> {
         Ok((result, has_changed))
     }
 
-    /// None if the leader has changed meanwhile.
+    /// None if the leader has changed meanwhile, or the importer has retransmitted. On narrow links
+    /// such copies vary the time of a burst by more than a half, also without any neighbour.
     pub(super) fn time_burst(&mut self) -> Verdict<Option<TimedBurst>> {
         let (timed, has_changed) = self.with_any_leader("burst changed the leader", |today| {
             let (world, burst) = (&mut *today.world, today.plan.burst);
             let (began, ordered) = (world.now, world.traffic.ordered_bytes());
+            let retransmitted = world.clients[IMPORTER].retransmitted_bundles();
             let bulk = world.clients[IMPORTER].scheduled.bulk.as_mut();
             let bulk = bulk.expect("the importer has a producer");
             bulk.push(burst.operations, burst.operation_bytes, began);
             world.schedule_turn(IMPORTER, began);
             today.await_that("the burst is appended", |world| world.bulk().unsettled == 0)?;
-            Ok(TimedBurst {
-                took: today.world.now.since(began),
-                ordered_bytes: today.world.traffic.ordered_bytes() - ordered,
-            })
+            let world = &mut *today.world;
+            if world.clients[IMPORTER].retransmitted_bundles() > retransmitted {
+                world.reached.note("burst with retransmissions");
+                return Ok(None);
+            }
+            Ok(Some(TimedBurst {
+                took: world.now.since(began),
+                ordered_bytes: world.traffic.ordered_bytes() - ordered,
+            }))
         })?;
-        Ok((!has_changed).then_some(timed))
+        Ok(timed.filter(|_| !has_changed))
     }
 
     /// The importer rests before it, so that only the other clients differ from its burst alone.
@@ -117,7 +124,15 @@ impl Today<'_, '_> {
         }
         self.await_that("the repeated import has its answers", |world| {
             let mut calls = world.clients[IMPORTER].scheduled.unanswered();
-            !calls.any(|call| matches!(call.request, Request::Append { is_repeat: true, .. }))
+            !calls.any(|call| {
+                matches!(
+                    call.request,
+                    Request::Append {
+                        is_repeat: true,
+                        ..
+                    }
+                )
+            })
         })
     }
 
@@ -198,7 +213,10 @@ impl Today<'_, '_> {
             today.excused_until = today.world.now;
             let freed = today.world.now;
             today.await_that("the calls that met full disks have answers", |world| {
-                let mut calls = world.clients.iter().flat_map(|it| it.scheduled.unanswered());
+                let mut calls = world
+                    .clients
+                    .iter()
+                    .flat_map(|it| it.scheduled.unanswered());
                 calls.all(|call| call.since > freed)
             })
         };

@@ -66,8 +66,9 @@ impl Today<'_, '_> {
             for (call, end) in std::mem::take(&mut self.world.clients[client].scheduled.failed) {
                 if end != End::Busy || !is_repeat(&call) && call.since > self.excused_until {
                     let what = name_of(&call);
-                    return self
-                        .unfair(format!("a call has failed: {what} of c{client} got {end:?}"));
+                    return self.unfair(format!(
+                        "a call has failed: {what} of c{client} got {end:?}"
+                    ));
                 }
                 self.world.clients[client].scheduled.push(call);
                 self.world.schedule_turn(client, now);
@@ -138,7 +139,8 @@ impl Today<'_, '_> {
                 end = Some(self.world.now + lasted.max(SECOND));
                 continue;
             }
-            let load = (traffic.ordered_bytes() - ordered) as f64 / lasted.max(SECOND).as_secs_f64();
+            let load =
+                (traffic.ordered_bytes() - ordered) as f64 / lasted.max(SECOND).as_secs_f64();
             let spare = self.plan.link_rate as f64 - load;
             let needs = Duration::from_secs_f64(missed as f64 / spare);
             if lasted > needs * 2 + LAG_SLACK {
@@ -153,7 +155,13 @@ impl Today<'_, '_> {
 }
 
 fn is_repeat(call: &ScheduledCall) -> bool {
-    matches!(call.request, Request::Append { is_repeat: true, .. })
+    matches!(
+        call.request,
+        Request::Append {
+            is_repeat: true,
+            ..
+        }
+    )
 }
 
 fn name_of(call: &ScheduledCall) -> &'static str {

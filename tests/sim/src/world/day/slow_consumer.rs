@@ -55,7 +55,11 @@ impl Today<'_, '_> {
                     ));
                 }
             };
-            empty_reads = if decrees.is_empty() { empty_reads + 1 } else { 0 };
+            empty_reads = if decrees.is_empty() {
+                empty_reads + 1
+            } else {
+                0
+            };
             for (decree, one) in (next..).zip(&decrees) {
                 self.world
                     .record_read("the slow consumer", Decree(decree), one);
