@@ -26,7 +26,7 @@ impl Resources {
     /// The disks are so small that nodes shorten their files, and so large that no run fills them. The
     /// costs follow the delays, because the timeouts of a mixed seed do.
     pub(super) fn draw(scenario: &Scenario, seed: u64) -> Resources {
-        let mut disks = Random::fork(seed, "small disks");
+        let mut disks = Random::fork(seed, "mix disk sizes");
         let mut costs = Random::fork(seed, "signature costs");
         let check_ns = scenario.links.delay_max_ns / costs.pick(&[128, 512]);
         Resources {

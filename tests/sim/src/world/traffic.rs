@@ -10,6 +10,8 @@ use twostep_engine::types::{Decree, NodeId};
 pub(super) struct Traffic {
     /// For each decree: the bytes of all bodies up to it.
     ordered: Vec<u64>,
+    /// The newest decree when the leader last changed.
+    before_change: u64,
     /// The bytes of whole bodies that each node has received, also in a repair.
     received: BTreeMap<NodeId, u64>,
     /// What each node has last told its peers.
@@ -21,10 +23,19 @@ impl Traffic {
         self.ordered.push(self.ordered_bytes() + body_bytes as u64);
     }
 
-    /// Shards do not count. They replace a proposal, and are longer than its body by design.
+    pub fn on_leader_change(&mut self) {
+        self.before_change = self.ordered.len() as u64;
+    }
+
+    /// Shards do not count, because they are longer than their body by design. Nor do the decrees that a
+    /// new leader proposes again: all nodes get these, whatever they lack.
     pub fn on_message(&mut self, node: NodeId, message: &Message<'_>) {
-        if let Message::Propose { body, .. } | Message::Fetched { body, .. } = message {
-            self.on_received(node, body.len());
+        match message {
+            Message::Propose { decree, .. } if decree.0 <= self.before_change => {}
+            Message::Propose { body, .. } | Message::Fetched { body, .. } => {
+                self.on_received(node, body.len());
+            }
+            _ => {}
         }
     }
 

@@ -72,12 +72,29 @@ impl Today<'_, '_> {
         self.judge_leaders()?;
         let before = self.leaders.take();
         let result = event(self)?;
-        // The nodes may have voted for a change that has not happened yet.
-        self.pass(SECOND / 2)?;
+        self.await_service()?;
         self.leaders = Some(Leaders::of(self.world));
         let has_changed = self.leaders != before;
         self.world.reached.note_times(situation, has_changed.into());
         Ok((result, has_changed))
+    }
+
+    /// An event is over once all calls of its time have answers, and one leader has served for a second.
+    fn await_service(&mut self) -> Verdict {
+        for _ in 0..WAIT_MAX.as_secs() {
+            let (leaders, ended) = (Leaders::of(self.world), self.world.now);
+            self.await_that("the calls of an event have answers", |world| {
+                let clients = world.clients.iter();
+                let mut calls = clients.flat_map(|client| client.scheduled.unanswered());
+                calls.all(|call| call.since > ended)
+            })?;
+            let has_waited = self.world.now.since(ended) > SECOND / 2;
+            self.pass(SECOND)?;
+            if !has_waited && Leaders::of(self.world) == leaders {
+                return Ok(());
+            }
+        }
+        self.unfair("the cluster does not settle after an event".to_owned())
     }
 
     /// None if the leader has changed meanwhile, or the importer has retransmitted. On narrow links
@@ -211,14 +228,7 @@ impl Today<'_, '_> {
                 today.world.nodes[node].computer.disk.remove_filling();
             }
             today.excused_until = today.world.now;
-            let freed = today.world.now;
-            today.await_that("the calls that met full disks have answers", |world| {
-                let mut calls = world
-                    .clients
-                    .iter()
-                    .flat_map(|it| it.scheduled.unanswered());
-                calls.all(|call| call.since > freed)
-            })
+            Ok(())
         };
         self.with_any_leader("full disks changed the leader", event)
             .map(drop)

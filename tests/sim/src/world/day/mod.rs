@@ -76,7 +76,6 @@ impl World<'_> {
         today.pass(today.plan.calm)?;
         for event in today.plan.events.clone() {
             today.run_event(event)?;
-            today.pass(SECOND)?;
         }
         today.end()
     }
