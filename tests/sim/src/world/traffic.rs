@@ -30,12 +30,14 @@ impl Traffic {
     /// Shards do not count, because they are longer than their body by design. Nor do the decrees that a
     /// new leader proposes again: all nodes get these, whatever they lack.
     pub fn on_message(&mut self, node: NodeId, message: &Message<'_>) {
-        match message {
-            Message::Propose { decree, .. } if decree.0 <= self.before_change => {}
-            Message::Propose { body, .. } | Message::Fetched { body, .. } => {
-                self.on_received(node, body.len());
-            }
-            _ => {}
+        let (decree, body, uncounted) = match message {
+            Message::Propose { decree, body, .. } => (decree, body, self.before_change),
+            // A probe of the link has the decree 0.
+            Message::Fetched { decree, body, .. } => (decree, body, 0),
+            _ => return,
+        };
+        if decree.0 > uncounted {
+            self.on_received(node, body.len());
         }
     }
 
