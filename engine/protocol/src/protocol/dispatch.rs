@@ -10,6 +10,7 @@ use crate::protocol::SubProtocols;
 use crate::protocol::client_auth::prechecked::{Content, Prechecked};
 use crate::protocol::client_auth::{ClientLists, Nack};
 use crate::protocol::dispersal::Outline;
+use crate::protocol::in_flight::InFlight;
 use crate::protocol::laggards::may_show;
 use crate::protocol::member::Member;
 use crate::protocol::turn::Turn;
@@ -192,10 +193,18 @@ impl SubProtocols {
                 Ok(())
             }
             Message::Pong { number } => {
+                if let Some(pinged_at) = turn.peers.in_flight.on_pong(from, number, turn.now) {
+                    transfer.on_pong(from, pinged_at);
+                }
+                if InFlight::is_own(number) {
+                    return Ok(());
+                }
                 change.on_pong(from, number, turn);
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
-                transfer.round_trip = trips.to_quorum().unwrap_or(transfer.round_trip);
+                if let Some(round_trip) = trips.to_quorum() {
+                    transfer.on_round_trip(round_trip);
+                }
                 // The first pong shows no distance. A leader that took it for a LAN would time a round too short.
                 ordering.is_near = trips.to_quorum().is_some() && !trips.is_distant();
                 ordering.adjacent = trips.adjacent(turn.member.others());
@@ -351,6 +360,8 @@ impl SubProtocols {
     ) -> Result<(), Refusal> {
         let regency = proposal.vote.regency;
         self.enter_if_trusted(from, regency, turn);
+        self.transfer
+            .on_propose(from, &proposal, &self.ordering, turn);
         let taken = self
             .ordering
             .on_propose(from, proposal, &mut self.auth, turn);

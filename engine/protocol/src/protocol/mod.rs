@@ -30,6 +30,7 @@ mod dispatch_tests;
 pub mod dispersal;
 mod forwarding;
 pub(crate) mod gate;
+mod in_flight;
 mod laggards;
 pub mod lost_disk;
 mod member;
@@ -533,17 +534,18 @@ impl SubProtocols {
         ordering.acknowledge(turn);
         let leaving = |bytes| self.regency_change.leaving_time(bytes, turn);
         for (proposal, receivers) in ordering.overdue_proposals(leaving, turn) {
-            turn.send(receivers, &proposal.message());
-            turn.retransmitted(Retransmission::Propose);
+            if !turn.repeat_proposal(receivers, &proposal).is_empty() {
+                turn.retransmitted(Retransmission::Propose);
+            }
         }
         ordering.retransmit_votes(turn);
         ordering.checkpoints.retransmit(turn);
         self.transfer.snapshots.retransmit(turn);
         self.transfer.pull_if_due(ordering, turn);
-        self.transfer.fetch_backlog(ordering, turn);
         self.transfer.snapshots.continue_transfer(ordering, turn);
         self.transfer.hold_log(ordering, turn);
         self.transfer.refetch(ordering, turn);
+        self.transfer.fetch_bodies(ordering, turn);
         if self.status_at <= turn.now {
             self.send_status(turn);
             // A node that begins to lead must not begin with the shortest pause.

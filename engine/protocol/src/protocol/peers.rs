@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::configuration::Configuration;
 use crate::message::Status;
+use crate::protocol::in_flight::InFlight;
 use crate::types::{Decree, NodeId, Time};
 
 /// The most bytes of bodies and values that one peer gets, give or take one body.
@@ -37,6 +38,7 @@ pub struct Peers {
     checks_max: usize,
     /// A leader that this node compares with its own links. It gets a quarter of its share, so it cannot fill them.
     pub(crate) doubted: Option<NodeId>,
+    pub(crate) in_flight: InFlight,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,6 +118,7 @@ impl Peers {
             peers: vec![Peer::default(); configuration.members().len()],
             me,
             doubted: None,
+            in_flight: InFlight::new(configuration.members().len()),
             // A referee also gets the voucher in the `Dispute`.
             checks_max: (2 + verdict) * largest,
         }

@@ -6,9 +6,11 @@
 
 use crate::machine::{Effects, Event, Question, Record, Refusal, Retransmission, To};
 use crate::message::Message;
+use crate::protocol::in_flight::{LARGE_BYTES, Payload};
 use crate::protocol::member::Member;
 use crate::protocol::outbox::{Outbox, PendingSend};
 use crate::protocol::peers::Peers;
+use crate::protocol::vote::Proposal;
 use crate::types::{NodeId, NodeSet, Party, Time};
 
 pub(crate) struct Turn<'t> {
@@ -51,6 +53,42 @@ impl Turn<'_> {
 
     pub fn send_to(&mut self, node: NodeId, message: &Message<'_>) {
         self.send(NodeSet::one(node), message);
+    }
+
+    /// Sends a message of this length that may have been sent before. A large one leaves out the nodes
+    /// to which it is still in flight. Returns the nodes that get it.
+    pub fn send_copy(
+        &mut self,
+        nodes: NodeSet,
+        payload: Payload,
+        bytes: usize,
+        message: &Message<'_>,
+    ) -> NodeSet {
+        let nodes = nodes.minus(NodeSet::one(self.member.me));
+        if bytes < LARGE_BYTES {
+            self.send(nodes, message);
+            return nodes;
+        }
+        let receivers = nodes.minus(self.peers.in_flight.awaiting(nodes, payload));
+        self.send(receivers, message);
+        self.peers.in_flight.on_sent(receivers, payload, self.now);
+        self.ping(nodes);
+        receivers
+    }
+
+    /// [`Turn::send_copy`] for a proposal.
+    pub fn repeat_proposal(&mut self, nodes: NodeSet, proposal: &Proposal) -> NodeSet {
+        let payload = Payload::proposal(proposal.vote());
+        let bytes = proposal.batch.body().len();
+        self.send_copy(nodes, payload, bytes, &proposal.message())
+    }
+
+    /// The pongs will show that nothing which has left so far still waits on these links.
+    pub fn ping(&mut self, nodes: NodeSet) {
+        if !nodes.is_empty() {
+            let number = self.peers.in_flight.ping(self.now);
+            self.send(nodes, &Message::Ping { number });
+        }
     }
 
     pub fn ask(&mut self, question: Question) {

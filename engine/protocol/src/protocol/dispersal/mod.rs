@@ -48,6 +48,7 @@ use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::protocol::SubProtocols;
+use crate::protocol::in_flight::{LARGE_BYTES, Payload};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Regency};
 
@@ -117,6 +118,11 @@ impl SubProtocols {
         match code {
             Some(code) => disperse(proposal, code, turn),
             None => turn.send(receivers(turn), &proposal.message()),
+        }
+        if body.len() >= LARGE_BYTES {
+            // It needs no ping of its own, because most proposals are never repeated.
+            let (others, payload) = (member.others(), Payload::proposal(proposal.vote()));
+            turn.peers.in_flight.on_sent(others, payload, turn.now);
         }
     }
 

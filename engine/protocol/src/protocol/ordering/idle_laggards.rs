@@ -51,7 +51,7 @@ impl Ordering {
         for decree in (1..=REPEATED_MAX).map(|place| learned.plus(place)) {
             if let Some(batch) = proposer.sent(decree).filter(|_| room > 0) {
                 let proposal = member.propose(regency, decree, batch.clone());
-                turn.send(member.acceptors(), &proposal.message());
+                turn.repeat_proposal(member.acceptors(), &proposal);
                 room = room.saturating_sub(message_bytes(batch) * copies);
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::__private::Rule;
 use crate::machine::{Event, Record, Retransmission};
 use crate::message::batch::Batch;
+use crate::protocol::in_flight::{LARGE_BYTES, Payload};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::{HEADER_BYTES, Proposer, message_bytes};
@@ -134,6 +135,7 @@ impl Ordering {
     ) -> Vec<(Proposal, NodeSet)> {
         let acknowledged = self.acks.reached_by(turn.member.quorums().ack);
         let learned = self.learned_ahead_of_acks(turn.member);
+        let pullable = self.progress(turn.member);
         let mut overdue = Vec::new();
         let Some(proposer) = &mut self.proposer else {
             return overdue;
@@ -146,15 +148,29 @@ impl Ordering {
         let (acks, acceptors, regency) = (&self.acks, turn.member.acceptors(), self.regency);
         let held = acks.held_by(turn.member.quorums().ack);
         let done = held.max(self.checkpoints.low);
-        let learner = self.learner.as_ref();
+        let (learner, member) = (self.learner.as_ref(), turn.member);
         proposer.retransmit_after(turn.now, done, leaving, |decree, batch| {
             // After this node has learned the decree, it knows no votes. Others may lack some: those
             // of liars, and those of an earlier regency.
             let voters = learner.map_or(NodeSet::EMPTY, |one| one.voters(decree, regency));
-            let receivers = acceptors.minus(voters).union(acks.lacking(decree));
+            let lacking = acks.lacking(decree);
+            let mut receivers = acceptors.minus(voters).union(lacking);
             let proposal = turn.member.propose(regency, decree, batch.clone());
+            let mut awaiting = NodeSet::EMPTY;
+            if batch.body().len() >= LARGE_BYTES {
+                // A learner that catches up fetches what it lacks, and copies would take its link.
+                let is_stuck = |node| turn.peers.behind_for(node, turn.now) >= member.interval();
+                let can_pull = member.quorums().pulls_suffice() && decree <= pullable;
+                if can_pull && !lacking.iter().any(is_stuck) {
+                    return 0;
+                }
+                // A voter holds the body, and repeats its vote by itself.
+                receivers = receivers.minus(voters);
+                let payload = Payload::proposal(proposal.vote());
+                awaiting = turn.peers.in_flight.awaiting(receivers, payload);
+            }
             overdue.push((proposal, receivers));
-            receivers.len()
+            receivers.minus(awaiting).len()
         });
         overdue
     }
@@ -189,12 +205,14 @@ impl Ordering {
             return;
         }
         let proposal = turn.member.propose(self.regency, decree, batch.clone());
-        let message = if holds_body {
-            proposal.without_body()
-        } else {
-            proposal.message()
-        };
-        turn.send_to(from, &message);
+        if holds_body {
+            turn.send_to(from, &proposal.without_body());
+        } else if turn
+            .repeat_proposal(NodeSet::one(from), &proposal)
+            .is_empty()
+        {
+            return;
+        }
         turn.retransmitted(Retransmission::Propose);
     }
 

@@ -19,6 +19,7 @@ use crate::configuration::Admission;
 use crate::machine::{Question, Refusal, Replies};
 use crate::message::batch::{Authenticator, Bundle};
 use crate::message::{Message, RequestNames};
+use crate::protocol::in_flight::Payload;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::Proposer;
@@ -110,7 +111,8 @@ impl RegencyChange {
                 retry: true,
                 bundle: bundle.bytes(),
             };
-            turn.send_to(from, &message);
+            let payload = Payload::retry(&bundle.digest());
+            turn.send_copy(NodeSet::one(from), payload, bundle.len(), &message);
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
-//! A gap that is long, or whose one source is slow: the learner fetches from all other learners.
+//! A long gap of a distant learner: it reads ahead of its window.
 //!
 //! ```text
 //!  learned           learned + W                       pulled_up_to          known
-//!     ├── the window ─────┼── read ahead, if it is distant ──┤·················┤
+//!     ├── the window ─────┼── ─────── read ahead ───────────┤·················┤
 //! ```
 //!
 //! One window in two round trips may be less than the others order. So a distant learner also pulls
@@ -13,7 +13,6 @@
 //! give or take one body.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use twostep_net::pool::Body;
 
@@ -25,6 +24,7 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::body_sources::{BURSTS, BodySources};
 use crate::protocol::state_transfer::pull::{pull, range_max};
+use crate::protocol::state_transfer::sources::Sources;
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Time, Value};
 
@@ -36,17 +36,15 @@ const AHEAD_GROWTH: u64 = 8;
 
 #[derive(Debug)]
 pub(super) struct Backlog {
-    pub bodies: BodySources,
     /// What this learner and the others had learned when it began.
     began: (Decree, Decree),
     ahead: BTreeMap<Decree, Ahead>,
     ahead_bytes: usize,
     pulled_up_to: Decree,
+    fetches_up_to: Decree,
     /// When it pulls the missing values up to this decree again.
     repull: (Time, Decree),
-    /// When a missing body last came, or none was missing.
-    moved_at: Time,
-    /// When a distant learner sends its next burst.
+    /// When it sends its next burst.
     burst_at: Time,
 }
 
@@ -68,13 +66,12 @@ impl Ahead {
 impl Backlog {
     pub fn new(learned: Decree, known: Decree, now: Time) -> Backlog {
         Backlog {
-            bodies: BodySources::new(),
             began: (learned, known),
             ahead: BTreeMap::new(),
             ahead_bytes: 0,
             pulled_up_to: learned,
+            fetches_up_to: learned,
             repull: (now, learned),
-            moved_at: now,
             burst_at: now,
         }
     }
@@ -84,48 +81,34 @@ impl Backlog {
         learned >= self.began.1.min(known) && known.since(learned) <= range_max(member) / 4
     }
 
-    /// Whether no learner sends a missing body. Perhaps only acceptors have it.
-    pub fn is_stalled(&self, now: Time, t0: Duration) -> bool {
-        now.since(self.moved_at) >= self.bodies.timeout(t0)
+    pub fn deadline(&self) -> Time {
+        self.burst_at
     }
 
-    pub fn deadline(&self) -> Option<Time> {
-        if self.bodies.is_distant() {
-            Some(self.burst_at)
-        } else {
-            self.bodies.sources.deadline()
-        }
-    }
-
-    /// A near learner fetches only up to `range_end`, so that it rests between ranges.
-    pub fn ask(
+    /// Pulls ahead if the next burst of requests is due. Returns whether it is.
+    pub fn begin_burst(
         &mut self,
         learner: &Learner,
-        range_end: Decree,
         known: Decree,
+        bodies: &BodySources,
         turn: &mut Turn<'_>,
-    ) {
-        let mut last = range_end;
-        if self.bodies.is_distant() {
-            if turn.now < self.burst_at {
-                return;
-            }
-            self.burst_at = turn.now + self.bodies.round_trip / BURSTS;
-            last = self.horizon(learner.learned(), turn.member);
-            self.pull(learner, last.min(known), turn);
+    ) -> bool {
+        if turn.now < self.burst_at {
+            return false;
         }
-        let ahead = self
-            .ahead
-            .iter()
-            .take_while(|_| self.ahead_bytes < AHEAD_BYTES_MAX);
-        let ahead = ahead.skip_while(|(decree, _)| is_reached(**decree, learner));
-        let ahead = ahead.filter_map(|(decree, ahead)| Some((*decree, ahead.lacks()?)));
-        let missing = learner.lacking_bodies().chain(ahead);
-        let missing: Vec<_> = missing.take_while(|(decree, _)| *decree <= last).collect();
-        if missing.is_empty() {
-            self.moved_at = turn.now;
-        }
-        self.bodies.fetch(&missing, turn);
+        self.burst_at = turn.now + bodies.round_trip / BURSTS;
+        self.fetches_up_to = self.horizon(learner.learned(), bodies, turn.member);
+        self.pull(learner, self.fetches_up_to.min(known), bodies, turn);
+        true
+    }
+
+    /// The missing bodies above the window that have room here, ascending.
+    pub fn lacking(&self, learner: &Learner) -> impl Iterator<Item = (Decree, Value)> {
+        let ahead = self.ahead.range(..=self.fetches_up_to);
+        ahead
+            .take_while(|_| self.ahead_bytes < AHEAD_BYTES_MAX)
+            .skip_while(|(decree, _)| is_reached(**decree, learner))
+            .filter_map(|(decree, ahead)| Some((*decree, ahead.lacks()?)))
     }
 
     /// Keeps the first answer of each learner for a decree above the window.
@@ -149,20 +132,20 @@ impl Backlog {
         }
     }
 
-    /// A body came that no role of this node needs now.
+    /// A body came that no role of this node needs now. Returns whether it is kept.
     pub fn keep_ahead(
         &mut self,
         from: NodeId,
         (decree, value): (Decree, Value),
         body: Body,
         turn: &Turn<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         let ahead = self.ahead.get_mut(&decree);
         let ahead = ahead
             .filter(|ahead| ahead.value == Some(value))
             .ok_or(Refusal::Unasked)?;
         if ahead.body.is_some() || self.ahead_bytes >= AHEAD_BYTES_MAX {
-            return Ok(());
+            return Ok(false);
         }
         let (bytes, batch) = (body.len(), turn.member.parse(body)?);
         if batch.value() != value {
@@ -170,17 +153,11 @@ impl Backlog {
         }
         ahead.body = Some((from, batch));
         self.ahead_bytes += bytes;
-        self.on_body(bytes, turn.now);
-        Ok(())
-    }
-
-    pub fn on_body(&mut self, bytes: usize, now: Time) {
-        self.bodies.on_body(bytes);
-        self.moved_at = now;
+        Ok(true)
     }
 
     /// Gives the learner what its window has reached.
-    pub fn release(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
+    pub fn release(&mut self, sources: &mut Sources, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         while let Some(learner) = &mut ordering.learner
             && let Some(first) = self.ahead.first_entry()
             && is_reached(*first.key(), learner)
@@ -201,7 +178,7 @@ impl Backlog {
                         if why == Refusal::Unauthentic {
                             turn.peers.on_bad_signature(from, turn.now);
                         }
-                        self.bodies.sources.on_wrong(from, turn.now);
+                        sources.on_wrong(from, turn.now);
                         turn.refuse(from, why);
                     }
                 }
@@ -210,24 +187,24 @@ impl Backlog {
     }
 
     /// The last decree that a distant learner asks for.
-    fn horizon(&self, learned: Decree, member: &Member) -> Decree {
+    fn horizon(&self, learned: Decree, bodies: &BodySources, member: &Member) -> Decree {
         let range = range_max(member);
         if !Rule::PullsAhead.holds_in(member.configuration.version()) {
             return learned.plus(range);
         }
         let earned = learned.since(self.began.0).saturating_mul(AHEAD_GROWTH);
-        let fitting = self.bodies.count_in(AHEAD_BYTES_MAX) as u64;
+        let fitting = bodies.count_in(AHEAD_BYTES_MAX) as u64;
         learned.plus(earned.min(fitting).clamp(range, range * RANGES_MAX))
     }
 
     /// Pulls the new values up to `last`, and those that are overdue.
-    fn pull(&mut self, learner: &Learner, last: Decree, turn: &mut Turn<'_>) {
+    fn pull(&mut self, learner: &Learner, last: Decree, bodies: &BodySources, turn: &mut Turn<'_>) {
         let (learned, (repull_at, overdue)) = (learner.learned(), self.repull);
         self.pull_missing(self.pulled_up_to.max(learned), last, learner, turn);
         self.pulled_up_to = self.pulled_up_to.max(last);
         if repull_at <= turn.now {
             self.pull_missing(learned, overdue, learner, turn);
-            self.repull = (turn.now + self.bodies.timeout(turn.member.t0()), last);
+            self.repull = (turn.now + bodies.timeout(turn.member.t0()), last);
         }
     }
 

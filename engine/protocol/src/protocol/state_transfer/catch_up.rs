@@ -1,6 +1,5 @@
 //! Pulls and fetches: a learner with a gap asks for values and bodies, and other nodes answer.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use twostep_net::pool::Body;
@@ -8,13 +7,15 @@ use twostep_net::pool::Body;
 use crate::machine::{ArchiveAnswer, ArchiveTask, Question, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::message::{Message, Values};
+use crate::protocol::in_flight::Payload;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::StateTransfer;
-use crate::protocol::state_transfer::backlog::Backlog;
 use crate::protocol::state_transfer::certified_values::CertifiedValues;
-use crate::protocol::state_transfer::pull::{PULL_MAX, Pull, pull, range_max};
+use crate::protocol::state_transfer::live_proposals::LiveProposals;
+use crate::protocol::state_transfer::pull::{PULL_MAX, Pull, has_ended, known, pull, range_max};
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::ReceivedProposal;
 use crate::types::{Decree, NodeId, NodeSet, Time, Value};
 
 impl StateTransfer {
@@ -75,17 +76,9 @@ impl StateTransfer {
         let learner = ordering.learner.as_mut().ok_or(Refusal::Role)?;
         let mut decree = first;
         for value in values.iter() {
-            let is_news = learner.count_answer(from, decree, value);
+            learner.count_answer(from, decree, value);
             if let Some(backlog) = &mut self.backlog {
                 backlog.on_value(from, (decree, value), learner, turn.member);
-            } else if is_news && learner.body(decree, value).is_none() {
-                let unresponsive = self.pull.unresponsive;
-                let mut holders = learner.answered(decree, value);
-                let responsive = holders.find(|node| !unresponsive.contains(*node));
-                let other = responsive.filter(|_| unresponsive.contains(from));
-                let holder = other.unwrap_or(from);
-                self.pull.asked.insert(decree, (holder, turn.now));
-                turn.send_to(holder, &Message::Fetch { decree, value });
             }
             decree = decree.next();
         }
@@ -238,12 +231,27 @@ impl StateTransfer {
 
     /// A node answered a `Fetch`, perhaps after another one had.
     pub fn on_answer(&mut self, from: NodeId, decree: Decree, is_good: bool, now: Time) {
-        let backlog = self.backlog.as_mut().map(|backlog| &mut backlog.bodies);
-        let refetching = self.refetching.as_mut().map(|state| &mut state.bodies);
-        for bodies in backlog.into_iter().chain(refetching) {
-            if bodies.sources.on_answer(from, decree.0, now) && !is_good {
-                bodies.sources.on_wrong(from, now);
-            }
+        let sources = &mut self.bodies.sources;
+        if sources.on_answer(from, decree.0, now) && !is_good {
+            sources.on_wrong(from, now);
+        }
+    }
+
+    /// A node proposes. A learner with a gap would have to fetch a body that it drops now.
+    pub fn on_propose(
+        &mut self,
+        from: NodeId,
+        proposal: &ReceivedProposal,
+        ordering: &Ordering,
+        turn: &Turn<'_>,
+    ) {
+        let (member, vote) = (turn.member, proposal.vote);
+        if self.pull.at.is_some()
+            && vote.decree > ordering.learned().plus(member.window())
+            && vote.regency == ordering.regency
+            && member.configuration.leader(vote.regency) == from
+        {
+            self.live.keep(from, proposal, member);
         }
     }
 
@@ -256,13 +264,15 @@ impl StateTransfer {
         turn: &Turn<'_>,
     ) -> Result<(), Refusal> {
         let backlog = self.backlog.as_mut().ok_or(Refusal::Unasked)?;
-        backlog.keep_ahead(from, named, body, turn)
+        let bytes = body.len();
+        if backlog.keep_ahead(from, named, body, turn)? {
+            self.bodies.on_body(bytes);
+        }
+        Ok(())
     }
 
     pub fn on_body(&mut self, bytes: usize, turn: &mut Turn<'_>) {
-        if let Some(backlog) = &mut self.backlog {
-            backlog.on_body(bytes, turn.now);
-        }
+        self.bodies.on_body(bytes);
         self.body_came = true;
         turn.agenda.learn = true;
     }
@@ -270,14 +280,20 @@ impl StateTransfer {
     /// Decrees were learned. If a body had come, this changes the time of the next pull.
     pub fn after_learning(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         if let Some(backlog) = &mut self.backlog {
-            backlog.release(ordering, turn);
+            backlog.release(&mut self.bodies.sources, ordering, turn);
+        }
+        if self.live.release(ordering, turn) {
+            // This runs again once the decree is learned.
+            self.body_came = true;
+            return;
         }
         if !std::mem::take(&mut self.body_came) || self.pull.at.is_none() {
             return;
         }
         let learned = ordering.learned();
         if learned >= self.pull.up_to {
-            self.pull.ask_on(turn.now, known(ordering, turn), learned);
+            self.pull
+                .ask_on(turn.now, known(ordering, turn.member), learned);
         } else if let Some(at) = &mut self.pull.at {
             // While bodies come, more are on their way. The learner waits for them, at most T0/4.
             let soon = turn.now + self.pace.wait(0);
@@ -287,7 +303,7 @@ impl StateTransfer {
 
     /// Pulls if it is time, and sets the time of the next pull.
     pub fn pull_if_due(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        let (now, learned, known) = (turn.now, ordering.learned(), known(ordering, turn));
+        let (now, learned, known) = (turn.now, ordering.learned(), known(ordering, turn.member));
         let closed = ordering.learner.is_none() || known <= learned;
         let due = self.pull.at.is_some_and(|at| at <= now);
         if !closed && due {
@@ -301,6 +317,7 @@ impl StateTransfer {
         }
         if closed {
             self.pull = Pull::default();
+            self.live = LiveProposals::default();
         } else if self.pull.at.is_none() || progressed {
             self.pull.at = Some(now + self.pull_wait(0, ordering, turn));
             (self.pull.since, self.pull.learned, self.pull.times) = (now, learned, 0);
@@ -309,35 +326,9 @@ impl StateTransfer {
 
     /// After the end of an epoch, the others wait only some T0 for a learner that makes no progress.
     fn pull_wait(&self, times: u32, ordering: &Ordering, turn: &Turn<'_>) -> Duration {
-        let low = ordering.checkpoints.low_certificate.as_ref();
-        match low.is_some_and(|low| low.ending.is_at(low.decree)) {
+        match has_ended(ordering) {
             true => self.pace.wait(times).min(turn.member.t0()),
             false => self.pace.wait(times),
-        }
-    }
-
-    /// Begins, continues or ends the work on a [`Backlog`].
-    pub fn fetch_backlog(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        let (Some(learner), Some(_)) = (&ordering.learner, self.pull.at) else {
-            self.backlog = None;
-            return;
-        };
-        let (now, learned, known) = (turn.now, learner.learned(), known(ordering, turn));
-        self.backlog
-            .take_if(|backlog| backlog.is_over(learned, known, turn.member));
-        let is_long = self.pull.times > 0 && known.since(learned) > PULL_MAX;
-        // Each body postpones the next pull, so a source that drips them would never be replaced.
-        let awaited = learner
-            .waits_for_body()
-            .and_then(|(decree, _)| self.pull.asked.get(&decree));
-        let is_slow = awaited.is_some_and(|(_, at)| now.since(*at) >= turn.member.t0() / 4);
-        if is_long || is_slow {
-            self.backlog
-                .get_or_insert_with(|| Backlog::new(learned, known, now));
-        }
-        if let Some(backlog) = &mut self.backlog {
-            backlog.bodies.round_trip = self.round_trip;
-            backlog.ask(learner, self.pull.up_to, known, turn);
         }
     }
 
@@ -350,47 +341,22 @@ impl StateTransfer {
     ) {
         let learner = ordering.learner.as_ref().expect("only a learner pulls");
         let (member, now) = (turn.member, turn.now);
-        let count = known.since(learned).min(range_max(member));
+        let up_to = self.pull.up_to;
+        let awaits_bodies = learned < up_to && !learner.lacks_values_up_to(up_to);
+        let count = match awaits_bodies {
+            true => up_to.since(learned),
+            false => known.since(learned).min(range_max(member)),
+        };
         if !self.pull_certified(learner, ordering, turn) {
-            turn.send(member.learners(), &pull(learned.next(), count, member));
+            // The values of a range would fill a slow link if they came again and again. One value
+            // still shows who holds the next body, or brings the offer of a snapshot.
+            let asked = if awaits_bodies { 1 } else { count };
+            turn.send(member.learners(), &pull(learned.next(), asked, member));
         }
         turn.retransmitted(Retransmission::Pull);
-        // Above this, only acceptors and a learner that drips may have the next body.
-        let learned_by_others = ordering
-            .progress(member)
-            .max(ordering.checkpoints.certified.low());
-        let most = match &self.backlog {
-            Some(backlog) if !backlog.is_stalled(now, member.t0()) => {
-                usize::from(learned >= learned_by_others)
-            }
-            // Learners have the bodies up to a certified checkpoint. They may be on a narrow link.
-            Some(_) if learned < ordering.checkpoints.certified.low() => 1,
-            _ => usize::try_from(PULL_MAX).expect("a small number"),
-        };
-        let lacking: Vec<(Decree, Value)> = learner.lacking_bodies().take(most).collect();
-        // A node that did not answer within T0/4 withholds bodies or has stopped.
-        let asked: BTreeMap<Decree, (NodeId, Time)> = std::mem::take(&mut self.pull.asked);
-        let unanswered = lacking.iter().filter_map(|(decree, _)| asked.get(decree));
-        let unanswered = unanswered.filter(|(_, at)| now.since(*at) >= member.t0() / 4);
-        for (node, _) in unanswered {
-            self.pull.unresponsive.insert(*node);
-        }
-        for (decree, value) in lacking {
-            // Asks f+1 nodes, one of which is correct, and others each time, because answers may be
-            // lost. Nodes that answered a pull have the body, but all of them may have stopped. So
-            // each second time it asks any nodes.
-            let holders: NodeSet = learner.answered(decree, value).collect();
-            let holders = holders.minus(NodeSet::one(member.me));
-            let sure = self.pull.times.is_multiple_of(2) && !holders.is_empty();
-            let holders = if sure { holders } else { member.others() };
-            let turns = (u64::from(self.pull.times / 2) + decree.0) % holders.len().max(1) as u64;
-            let first = usize::try_from(turns).expect("below the number of nodes");
-            let count = member.quorums().pull.min(holders.len());
-            let circle = holders.iter().chain(holders.iter());
-            let chosen = circle.skip(first).take(count).collect();
-            turn.send(chosen, &Message::Fetch { decree, value });
-            turn.retransmitted(Retransmission::Fetch);
-        }
+        // The pong comes together with the values, so it delays no fetch.
+        let leader = member.configuration.leader(ordering.regency);
+        self.live.ping(leader, known, turn);
         let wait = self.pull_wait(self.pull.times, ordering, turn);
         self.pull.ask(now, known, learned, count, wait);
     }
@@ -403,14 +369,6 @@ impl StateTransfer {
     }
 }
 
-/// The highest decree that others are known to have learned, or that is decided here.
-fn known(ordering: &Ordering, turn: &Turn<'_>) -> Decree {
-    let decided = ordering.learner.as_ref().map(Learner::highest_decided);
-    let learned = ordering.acks.reached_by(turn.member.quorums().pull);
-    let certified = ordering.checkpoints.certified.low();
-    decided.unwrap_or_default().max(learned).max(certified)
-}
-
 /// Answers a pull. Returns whether there was anything to send.
 fn send_values(to: NodeId, first: Decree, values: &[u8], turn: &mut Turn<'_>) -> bool {
     let values = Values::new(values).filter(|values| !values.is_empty());
@@ -421,10 +379,16 @@ fn send_values(to: NodeId, first: Decree, values: &[u8], turn: &mut Turn<'_>) ->
 }
 
 fn send_body(to: NodeId, decree: Decree, value: Value, body: Body, turn: &mut Turn<'_>) {
+    let bytes = body.len();
     let message = Message::Fetched {
         decree,
         value,
         body,
     };
-    turn.send_to(to, &message);
+    turn.send_copy(
+        NodeSet::one(to),
+        Payload::body(decree, value),
+        bytes,
+        &message,
+    );
 }

@@ -7,6 +7,7 @@ use twostep_net::pool::Body;
 
 use crate::machine::{Event, Question, Refusal, Retransmission, SnapshotOutcome, SnapshotTask};
 use crate::message::{Message, SnapshotCertificate};
+use crate::protocol::in_flight::Payload;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::peers::chunk_rate;
@@ -15,7 +16,7 @@ use crate::protocol::state_transfer::snapshots::Snapshots;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
 use crate::snapshot::chunk_bytes;
-use crate::types::{Decree, NodeId, NodeSet};
+use crate::types::{Decree, NodeId, NodeSet, Time};
 
 /// An application in another process may take a snapshot only after a person has deleted its data. So
 /// its node tries pulls for this long before it takes an offer. In T0.
@@ -153,6 +154,13 @@ impl Snapshots {
         for (node, place) in transfer.next_requests(others, now, member.t0()) {
             turn.send_to(node, &Message::FetchChunk { decree, place });
         }
+        turn.ping(transfer.sources.take_pings());
+    }
+
+    pub(super) fn on_pong(&mut self, from: NodeId, pinged_at: Time) {
+        if let Some(transfer) = &mut self.transfer {
+            transfer.sources.on_pong(from, pinged_at);
+        }
     }
 
     fn ask(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
@@ -237,12 +245,18 @@ impl StateTransfer {
                 place,
                 bytes,
             } => {
+                let length = bytes.len();
                 let message = Message::Chunk {
                     decree,
                     place,
                     bytes,
                 };
-                turn.send_to(asker, &message);
+                turn.send_copy(
+                    NodeSet::one(asker),
+                    Payload::chunk(decree, place),
+                    length,
+                    &message,
+                );
             }
             SnapshotOutcome::Receiving { decree, held } => {
                 if let Some(transfer) = snapshots.receiving(decree) {

@@ -7,13 +7,17 @@
 //! ```
 //!
 //! `snapshots` has the snapshots that a learner makes, signs, keeps and serves. `refetching` closes the gap
-//! between a snapshot and a log that has gone on. `backlog` closes long gaps, and `sources` chooses whom to ask.
+//! between a snapshot and a log that has gone on, and `backlog` reads ahead in long gaps. `missing_bodies`
+//! lists the bodies that all of these lack, except for the `live_proposals`. `body_sources` alone fetches
+//! them, and `sources` chooses whom to ask.
 
 mod backlog;
 mod body_sources;
 mod catch_up;
 mod certified_values;
 mod installation;
+mod live_proposals;
+mod missing_bodies;
 pub mod pull;
 mod refetching;
 mod snapshots;
@@ -23,19 +27,21 @@ pub mod transfer;
 use std::time::Duration;
 
 use self::backlog::Backlog;
+use self::body_sources::BodySources;
 use self::certified_values::CertifiedValues;
+use self::live_proposals::LiveProposals;
 use self::pull::Pull;
 use self::refetching::Refetching;
 use self::snapshots::Snapshots;
 use crate::configuration::Configuration;
 use crate::timing::retransmission::Pace;
-use crate::types::{Time, earlier};
+use crate::types::{NodeId, Time, earlier};
 
 pub(crate) struct StateTransfer {
     pull: Pull,
     backlog: Option<Backlog>,
-    /// The round trip to a quorum. Zero until it is measured.
-    pub round_trip: Duration,
+    bodies: BodySources,
+    live: LiveProposals,
     /// With 2f+1 learners: the certified values that it collects.
     certified: Option<CertifiedValues>,
     /// How soon to pull. This depends on how fast gaps close by themselves.
@@ -52,7 +58,8 @@ impl StateTransfer {
         StateTransfer {
             pull: Pull::default(),
             backlog: None,
-            round_trip: Duration::ZERO,
+            bodies: BodySources::default(),
+            live: LiveProposals::default(),
             certified: None,
             pace: Pace::new(t0),
             body_came: false,
@@ -62,13 +69,27 @@ impl StateTransfer {
         }
     }
 
+    /// The round trip to a quorum is measured.
+    pub fn on_round_trip(&mut self, round_trip: Duration) {
+        self.bodies.round_trip = round_trip;
+    }
+
+    /// A node answers a ping that left at `pinged_at`.
+    pub fn on_pong(&mut self, from: NodeId, pinged_at: Time) {
+        self.bodies.sources.on_pong(from, pinged_at);
+        self.snapshots.on_pong(from, pinged_at);
+    }
+
     pub fn deadline(&self, t0: Duration) -> Option<Time> {
-        let refetch = self.refetching.as_ref().and_then(Refetching::deadline);
-        let backlog = self.backlog.as_ref().and_then(Backlog::deadline);
-        earlier(
-            earlier(self.pull.at, backlog),
-            earlier(refetch, self.snapshots.deadline(t0)),
-        )
+        let deadlines = [
+            self.pull.at,
+            self.backlog.as_ref().map(Backlog::deadline),
+            self.bodies.sources.deadline(),
+            self.live.deadline(),
+            self.refetching.as_ref().map(Refetching::deadline),
+            self.snapshots.deadline(t0),
+        ];
+        deadlines.into_iter().fold(None, earlier)
     }
 }
 

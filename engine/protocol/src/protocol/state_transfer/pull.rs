@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use crate::message::Message;
 use crate::protocol::member::Member;
+use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::learner::Learner;
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
 /// The size of a range: the most values or bodies that are asked for at once.
@@ -22,6 +24,9 @@ pub const PULL_MAX: u64 = 256;
 
 /// The longest rest after a range, as a multiple of the time that the range took.
 pub const REST_MAX: u32 = 3;
+
+/// No rest is longer. A range that takes seconds waits for the learner's own link, and hardly burdens its sources.
+const REST_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A learner takes this many last ranges without a rest. That slows the others only briefly, whereas each rest
 /// adds to what they must send.
@@ -46,9 +51,9 @@ pub struct Pull {
     /// What was learned when `at` was set. Progress postpones a pull.
     pub learned: Decree,
     pub since: Time,
-    /// By decree: the node that was asked for the body, and when. At most W entries.
+    /// Always empty: the scheduler of bodies knows the open requests. Released programs name it.
     pub asked: BTreeMap<Decree, (NodeId, Time)>,
-    /// The nodes that did not send a body since the gap opened. The others are asked first.
+    /// Always empty, like `asked`.
     pub unresponsive: NodeSet,
 }
 
@@ -82,8 +87,22 @@ impl Pull {
         let ordered = short(known.since(self.known).max(1));
         let took = now.since(self.sent_at);
         let rest = took.saturating_mul(gained) / ordered.saturating_mul(FASTER + 1);
-        rest.min(took.saturating_mul(REST_MAX))
+        rest.min(took.saturating_mul(REST_MAX)).min(REST_TIME_MAX)
     }
+}
+
+/// The highest decree that others are known to have learned, or that is decided here.
+pub(super) fn known(ordering: &Ordering, member: &Member) -> Decree {
+    let decided = ordering.learner.as_ref().map(Learner::highest_decided);
+    let learned = ordering.acks.reached_by(member.quorums().pull);
+    let certified = ordering.checkpoints.certified.low();
+    decided.unwrap_or_default().max(learned).max(certified)
+}
+
+/// Whether the end of the epoch is certified.
+pub(super) fn has_ended(ordering: &Ordering) -> bool {
+    let low = ordering.checkpoints.low_certificate.as_ref();
+    low.is_some_and(|low| low.ending.is_at(low.decree))
 }
 
 /// The most values that it asks for at once. Nodes refuse a pull of more than a window.

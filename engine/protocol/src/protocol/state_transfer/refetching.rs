@@ -12,8 +12,8 @@
 //! |---|---|
 //! | it has all chunks | it fetches the body of s + 1, and installs the snapshot only then |
 //! | it has installed the snapshot | it fetches the next bodies and executes them. It learns nothing new until it has reached its log |
-//! | a body is missing | it reads its own journal. After T0/4 it also asks f+1 other learners, in turn |
-//! | another learner was faster than the journal | it spreads the next bodies over all other learners |
+//! | a body is missing | it reads its own journal |
+//! | the journal has not answered after T0/4 | it also fetches the next bodies from other nodes, until the journal is faster |
 //! | no body comes for 8·T0 | it gives the state up, and learns again. Nobody has a journal, so it needs a newer snapshot |
 //!
 //! *Bounds.* At most [`IN_FLIGHT_MAX`] bodies are asked for or wait for their execution. With other learners
@@ -23,14 +23,13 @@ use std::ops::RangeInclusive;
 
 use twostep_net::pool::Body;
 
-use crate::machine::{ArchiveTask, Question, Refusal, Retransmission};
-use crate::message::Message;
+use crate::machine::{ArchiveTask, Question, Refusal};
 use crate::protocol::ordering::Ordering;
 use crate::protocol::state_transfer::StateTransfer;
 use crate::protocol::state_transfer::body_sources::BodySources;
 use crate::protocol::state_transfer::pull::PULL_MAX;
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, NodeId, NodeSet, Time, Value, earlier};
+use crate::types::{Decree, NodeId, Time, Value};
 
 const IN_FLIGHT_MAX: u64 = 16;
 const IN_FLIGHT_BYTES: usize = 16 << 20;
@@ -48,14 +47,12 @@ pub(super) struct Refetching {
     /// When it asks again, for the bodies that it had asked for one round before.
     again_at: Time,
     overdue_up_to: u64,
-    rounds: usize,
-    pub bodies: BodySources,
-    /// Whether the newest body came from another node, and not from the journal.
+    /// Whether the journal is overdue, or the newest body came from another node.
     needs_others: bool,
 }
 
 impl StateTransfer {
-    /// Asks for the bodies between a snapshot and the log.
+    /// Asks the journal for the bodies between a snapshot and the log.
     pub fn refetch(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         let Some(wanted) = self.dropped_range(ordering) else {
             if self.refetching.take().is_some() {
@@ -75,8 +72,6 @@ impl StateTransfer {
             asked_up_to: 0,
             again_at: now + t0 / 4,
             overdue_up_to: 0,
-            rounds: 0,
-            bodies: BodySources::new(),
             needs_others: false,
         });
         if first != *state.wanted.start() || holds_first {
@@ -88,12 +83,14 @@ impl StateTransfer {
             return ordering.give_up_state(Decree(first), turn);
         }
         state.ask(ordering, turn);
-        if state.needs_others {
-            let decrees = state.wanted.clone().map(Decree);
-            let missing = decrees.filter_map(|decree| Some((decree, lacking(decree, ordering)?)));
-            state.bodies.round_trip = self.round_trip;
-            state.bodies.fetch(&missing.collect::<Vec<_>>(), turn);
-        }
+    }
+
+    /// The bodies between a snapshot and the log that other nodes must send, ascending.
+    pub(super) fn dropped_bodies(&self, ordering: &Ordering) -> Vec<(Decree, Value)> {
+        let state = self.refetching.iter().filter(|state| state.needs_others);
+        let decrees = state.flat_map(|state| state.wanted.clone()).map(Decree);
+        let missing = decrees.filter_map(|decree| Some((decree, lacking(decree, ordering)?)));
+        missing.collect()
     }
 
     /// The next decrees to execute, as far as the log has dropped them.
@@ -104,7 +101,9 @@ impl StateTransfer {
         };
         let base = ordering.learner.as_ref()?.log.base();
         let state = self.refetching.as_ref();
-        let last = state.map_or(above.plus(IN_FLIGHT_MAX), |state| state.last_wanted(above));
+        let last = state.map_or(above.plus(IN_FLIGHT_MAX), |state| {
+            state.last_wanted(above, &self.bodies)
+        });
         (above < base).then(|| above.next().0..=last.min(base).0)
     }
 
@@ -130,8 +129,8 @@ impl StateTransfer {
         }
         if let Some(state) = &mut self.refetching {
             state.needs_others = from != turn.member.me;
-            state.bodies.on_body(batch.body().len());
         }
+        self.bodies.on_body(batch.body().len());
         ordering.execution.refetched.insert(decree, batch);
         turn.agenda.learn = true;
         Ok(())
@@ -139,15 +138,14 @@ impl StateTransfer {
 }
 
 impl Refetching {
-    pub fn deadline(&self) -> Option<Time> {
-        let others = self.bodies.sources.deadline().filter(|_| self.needs_others);
-        earlier(Some(self.again_at), others)
+    pub fn deadline(&self) -> Time {
+        self.again_at
     }
 
     /// What was asked for stays wanted, also if bodies get longer.
-    fn last_wanted(&self, above: Decree) -> Decree {
+    fn last_wanted(&self, above: Decree, bodies: &BodySources) -> Decree {
         let fitting = if self.needs_others {
-            self.bodies.count_in(IN_FLIGHT_BYTES)
+            bodies.count_in(IN_FLIGHT_BYTES)
         } else {
             0
         };
@@ -158,34 +156,17 @@ impl Refetching {
     fn ask(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
         let (member, (first, last)) = (turn.member, self.wanted.clone().into_inner());
         let last = last.min(first + IN_FLIGHT_MAX - 1);
-        fetch(
-            first.max(self.asked_up_to + 1)..=last,
-            NodeSet::EMPTY,
-            ordering,
-            turn,
-        );
+        read_journal(first.max(self.asked_up_to + 1)..=last, ordering, turn);
         self.asked_up_to = last;
-        if self.rounds == 0 && self.overdue_up_to == 0 {
+        if self.overdue_up_to == 0 {
             self.overdue_up_to = last;
         }
         if self.again_at > turn.now {
             return;
         }
-        let others = member.learners().minus(NodeSet::one(member.me));
-        let circle = others.iter().chain(others.iter());
-        let chosen = circle
-            .skip(self.rounds % others.len())
-            .take(member.quorums().pull);
-        if fetch(
-            first..=self.overdue_up_to.min(last),
-            chosen.collect(),
-            ordering,
-            turn,
-        ) {
-            turn.retransmitted(Retransmission::Fetch);
-        }
-        self.rounds = self.rounds.wrapping_add(1);
-        (self.overdue_up_to, self.again_at) = (last, turn.now + member.t0() / 4);
+        self.needs_others |= read_journal(first..=self.overdue_up_to.min(last), ordering, turn);
+        self.overdue_up_to = last;
+        self.again_at = turn.now + member.t0() / 4;
     }
 }
 
@@ -195,13 +176,8 @@ fn lacking(decree: Decree, ordering: &Ordering) -> Option<Value> {
     value.filter(|_| !ordering.execution.refetched.contains_key(&decree))
 }
 
-/// Asks the own journal and these learners for the missing bodies. Returns whether any is missing.
-fn fetch(
-    decrees: RangeInclusive<u64>,
-    others: NodeSet,
-    ordering: &Ordering,
-    turn: &mut Turn<'_>,
-) -> bool {
+/// Asks the own journal for the missing bodies. Returns whether any is missing.
+fn read_journal(decrees: RangeInclusive<u64>, ordering: &Ordering, turn: &mut Turn<'_>) -> bool {
     let (asker, mut asked) = (turn.member.me, false);
     for decree in decrees.map(Decree) {
         if let Some(value) = lacking(decree, ordering) {
@@ -210,7 +186,6 @@ fn fetch(
                 decree,
                 value,
             }));
-            turn.send(others, &Message::Fetch { decree, value });
             asked = true;
         }
     }

@@ -2,36 +2,28 @@
 //!
 //! | event | rule (protocol.md section 5.4, "Sources") |
 //! |---|---|
-//! | sources have room in their windows | they get the lowest missing pieces in turn |
-//! | a source has needed, or usually needs, 1.5 times as long as another | the other one is asked for its pieces, too |
+//! | holders have room in their windows | they get the lowest missing pieces in turn |
+//! | all holders of a piece are silent | the other nodes are asked for it, too |
+//! | a source has needed 1.5 times as long as another one needs | the other one is asked for its pieces, too |
+//! | it usually needs that long, or is silent | it gets one request at a time, with pauses |
 //! | an answer comes | the window grows, or shrinks if the answer has waited in a queue |
-//! | a request expires | nobody waits for that source until it answers again |
-//! | a piece is wrong | the same, and the source gets no request for one time-out |
+//! | a request is overdue | its source is *silent* until it answers again, and gets a ping. The request keeps its place in the window |
+//! | the pong comes without the piece | the request is lost, and leaves the window |
+//! | a piece is wrong | its source is silent, and gets no request for one time-out |
 //!
-//! The window and the patience of a source follow only from its own answers. So a liar cannot take
-//! requests away from a correct source.
+//! The window and the patience of a source follow only from its own answers. So a liar takes requests
+//! away from a correct source only while it answers faster.
 //!
-//! *Bounds.* For each source, one window of open requests and one of expired ones.
+//! *Bounds.* For each source, one window of open requests and one of lost ones.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
+mod source;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub(super) use self::source::Allowance;
+use self::source::Source;
 use crate::types::{NodeId, NodeSet, Time, earlier};
-
-/// Slow answers stretch the time-out of their source by this factor at most.
-const STRETCH_MAX: u32 = 16;
-
-/// What one source may be asked.
-#[derive(Clone, Debug)]
-pub(super) struct Allowance {
-    /// How many requests may be open.
-    pub window: RangeInclusive<usize>,
-    /// At most this many requests in any period of this length. Servers drop further ones.
-    pub rate: Option<(usize, Duration)>,
-    /// The shortest time after which a request expires.
-    pub timeout: Duration,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Sources {
@@ -40,60 +32,64 @@ pub(super) struct Sources {
     /// That of the newest allowance.
     timeout: Duration,
     due_at: Option<Time>,
+    pings: NodeSet,
 }
 
-#[derive(Debug, Default)]
-struct Source {
-    /// By piece: when it was asked for. A request stays open if another source brings the piece.
-    open: BTreeMap<u64, Time>,
-    /// On a narrow link their answers still come.
-    expired: BTreeMap<u64, Time>,
-    window: usize,
-    /// When each recent request stops counting for the rate.
-    recent: VecDeque<Time>,
-    /// How long its answers take. It rises at once, and falls gradually.
-    delay: Option<Duration>,
-    delay_min: Option<Duration>,
-    is_silent: bool,
-    barred_until: Time,
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub node: NodeId,
+    pub piece: u64,
+    /// Whether some source was asked for the piece before.
+    pub is_repeat: bool,
 }
 
 impl Sources {
-    /// Chooses the requests to send now. `missing` begins with the most urgent piece.
+    /// Chooses the requests to send to `nodes` now. `missing` begins with the most urgent piece, and
+    /// names the probable holders of each.
     pub fn assign(
         &mut self,
-        missing: impl Iterator<Item = u64>,
+        mut missing: impl Iterator<Item = (u64, NodeSet)>,
         nodes: NodeSet,
         allowance: &Allowance,
         now: Time,
-    ) -> Vec<(NodeId, u64)> {
-        let nodes: Vec<NodeId> = nodes.iter().collect();
-        for node in &nodes {
-            self.sources.entry(*node).or_default();
+    ) -> Vec<Request> {
+        self.timeout = allowance.timeout;
+        self.due_at = None;
+        for node in nodes.iter() {
+            self.sources.entry(node).or_default();
         }
-        self.expire(allowance, now);
-        (self.timeout, self.due_at) = (allowance.timeout, None);
+        for (node, source) in &mut self.sources {
+            source.expire(allowance, now);
+            if source.pings(self.timeout, now) {
+                self.pings.insert(*node);
+            }
+        }
         let has_room = |node: &NodeId| self.sources[node].has_room(allowance, now);
-        let mut free: NodeSet = nodes.iter().copied().filter(has_room).collect();
-        let (mut missing, mut requests) = (missing.peekable(), Vec::new());
-        if missing.peek().is_none() {
-            return requests;
-        }
+        let mut free: NodeSet = nodes.iter().filter(has_room).collect();
+        let answering: NodeSet = nodes.iter().filter(|node| !self.is_silent(*node)).collect();
+        let prompt = self.prompt(nodes, now);
+        let mut requests = Vec::new();
         while !free.is_empty()
-            && let Some(piece) = missing.next()
+            && let Some((piece, holders)) = missing.next()
         {
-            let Some(node) = self.choose(piece, &nodes, free, now) else {
+            let have_failed = holders.minus(answering) == holders;
+            let holders = if have_failed { nodes } else { holders };
+            let fastest = prompt.iter().find(|(_, node)| holders.contains(*node));
+            let fastest = fastest.map(|(patience, _)| *patience);
+            let candidates = holders.minus(holders.minus(free));
+            let Some(node) = self.choose(piece, nodes, candidates, fastest, now) else {
                 continue;
             };
+            requests.push(Request {
+                node,
+                piece,
+                is_repeat: self.sources.values().any(|source| source.was_asked(piece)),
+            });
             let source = self.sources.entry(node).or_default();
-            source.open.insert(piece, now);
-            source
-                .recent
-                .extend(allowance.rate.map(|(_, period)| now + period));
+            source.ask(piece, allowance, now);
             if !source.has_room(allowance, now) {
                 free.remove(node);
             }
-            requests.push((node, piece));
         }
         let sources = self.sources.values();
         let times =
@@ -102,11 +98,14 @@ impl Sources {
         requests
     }
 
-    /// Gives up the requests that are overdue.
-    pub fn expire(&mut self, allowance: &Allowance, now: Time) {
-        for source in self.sources.values_mut() {
-            source.expire(allowance, now);
-        }
+    /// The sources that [`Sources::assign`] wants pinged.
+    pub fn take_pings(&mut self) -> NodeSet {
+        std::mem::take(&mut self.pings)
+    }
+
+    /// No piece is missing, so it waits for no timer.
+    pub fn rest(&mut self) {
+        self.due_at = None;
     }
 
     /// When to call [`Sources::assign`] again, unless an answer comes first.
@@ -116,128 +115,68 @@ impl Sources {
 
     /// A piece came, which is not checked yet. Returns whether this node was asked for it.
     pub fn on_answer(&mut self, from: NodeId, piece: u64, now: Time) -> bool {
-        let Some(source) = self.sources.get_mut(&from) else {
-            return false;
-        };
-        match (source.expired.remove(&piece), source.open.remove(&piece)) {
-            (None, None) => return false,
-            (Some(at), None) | (None, Some(at)) => source.measure(now.since(at), self.timeout),
-            // It may answer either request (Karn's rule). A second copy would answer the later one.
-            (Some(_), Some(at)) => {
-                source.expired.insert(piece, at);
-            }
-        }
-        source.is_silent = false;
-        true
+        let source = self.sources.get_mut(&from);
+        source.is_some_and(|source| source.on_answer(piece, self.timeout, now))
     }
 
     pub fn on_wrong(&mut self, from: NodeId, now: Time) {
         if let Some(source) = self.sources.get_mut(&from) {
-            (source.is_silent, source.barred_until) = (true, now + self.timeout);
+            source.bar(now + self.timeout);
+        }
+    }
+
+    /// A node answers a ping that left at `pinged_at`.
+    pub fn on_pong(&mut self, from: NodeId, pinged_at: Time) {
+        if let Some(source) = self.sources.get_mut(&from) {
+            source.on_pong(pinged_at, self.timeout);
         }
     }
 
     pub fn is_silent(&self, node: NodeId) -> bool {
-        self.sources
-            .get(&node)
-            .is_some_and(|source| source.is_silent)
+        self.sources.get(&node).is_some_and(Source::is_silent)
     }
 
-    /// The next free node in turn that need not wait for another one to bring this piece.
-    fn choose(&mut self, piece: u64, nodes: &[NodeId], free: NodeSet, now: Time) -> Option<NodeId> {
-        for turn in (1..=nodes.len()).map(|step| self.turn.wrapping_add(step)) {
-            let node = nodes[turn % nodes.len()];
-            if !free.contains(node) || self.sources[&node].open.contains_key(&piece) {
+    /// Those of `nodes` that answer as fast as usual, with their patience. The fastest is first.
+    fn prompt(&self, nodes: NodeSet, now: Time) -> Vec<(Duration, NodeId)> {
+        let patience = |node| Some((self.sources[&node].patience_if_prompt(now)?, node));
+        let mut prompt: Vec<_> = nodes.iter().filter_map(patience).collect();
+        prompt.sort_unstable();
+        prompt
+    }
+
+    /// The next candidate in turn that need not wait for another source to bring this piece.
+    /// `fastest`: the least patience of its prompt holders.
+    fn choose(
+        &mut self,
+        piece: u64,
+        nodes: NodeSet,
+        candidates: NodeSet,
+        fastest: Option<Duration>,
+        now: Time,
+    ) -> Option<NodeId> {
+        let in_turn = |(place, _): &(usize, NodeId)| *place >= self.turn;
+        let all = || nodes.iter().enumerate();
+        let circle = all().filter(in_turn).chain(all().filter(|it| !in_turn(it)));
+        let mut chosen = None;
+        for (place, node) in circle.filter(|(_, node)| candidates.contains(*node)) {
+            let source = &self.sources[&node];
+            // A faster source would be asked for most of its pieces, too.
+            let is_slow = fastest.is_some_and(|patience| source.is_slower_than(patience));
+            if source.owes(piece) || is_slow && !source.is_idle() {
                 continue;
             }
-            let patience = self.sources[&node].patience(self.timeout);
-            let others = self.sources.values();
-            let until = others
-                .filter_map(|other| other.awaited_until(piece, patience))
-                .max();
+            let others = self.sources.values().filter(|other| other.owes(piece));
+            let patience = source.patience(self.timeout, others.clone().count());
+            let awaited = others.filter_map(|other| other.awaited_until(piece, patience));
+            let until = awaited.chain(is_slow.then(|| source.rests_until())).max();
             if until.is_none_or(|until| until <= now) {
-                self.turn = turn;
-                return Some(node);
+                chosen = Some((place, node));
+                break;
             }
             self.due_at = earlier(self.due_at, until);
         }
-        None
-    }
-}
-
-impl Source {
-    fn has_room(&self, allowance: &Allowance, now: Time) -> bool {
-        self.open.len() < self.window
-            && self.barred_until <= now
-            && allowance
-                .rate
-                .is_none_or(|(most, _)| self.recent.len() < most)
-    }
-
-    /// How long it leaves a piece to another source.
-    fn patience(&self, timeout: Duration) -> Duration {
-        self.delay.map_or(timeout / 2, |delay| delay * 3 / 2)
-    }
-
-    fn timeout(&self, least: Duration) -> Duration {
-        (self.delay.unwrap_or_default() * 2).clamp(least, least * STRETCH_MAX)
-    }
-
-    /// Until when a source with this patience leaves the piece to this one.
-    fn awaited_until(&self, piece: u64, patience: Duration) -> Option<Time> {
-        let is_prompt = !self.is_silent && self.delay.is_none_or(|delay| delay < patience);
-        let asked_at = *self.open.get(&piece).filter(|_| is_prompt)?;
-        // A withheld answer is not measured yet, and could hold up each further window until it expires.
-        let (_, &lowest_asked_at) = self.open.first_key_value()?;
-        Some(asked_at.min(lowest_asked_at) + patience)
-    }
-
-    /// When it may get room, or take over one of the requests that were just made.
-    fn timers(&self, timeout: Duration, has_asked: bool, now: Time) -> impl Iterator<Item = Time> {
-        let expiry = self
-            .open
-            .values()
-            .min()
-            .map(|at| *at + self.timeout(timeout));
-        let take_over = has_asked.then(|| now + self.patience(timeout));
-        [
-            expiry,
-            take_over,
-            self.recent.front().copied(),
-            Some(self.barred_until),
-        ]
-        .into_iter()
-        .flatten()
-    }
-
-    fn expire(&mut self, allowance: &Allowance, now: Time) {
-        let (timeout, open) = (self.timeout(allowance.timeout), self.open.len());
-        self.expired
-            .extend(self.open.extract_if(.., |_, at| now.since(*at) >= timeout));
-        let (lost, (least, most)) = (
-            open - self.open.len(),
-            allowance.window.clone().into_inner(),
-        );
-        self.is_silent |= lost > 0;
-        self.window = self.window.saturating_sub(lost).clamp(least, most);
-        while self.expired.len() > most {
-            self.expired.pop_first();
-        }
-        self.recent.retain(|until| *until > now);
-    }
-
-    fn measure(&mut self, took: Duration, timeout: Duration) {
-        let least = self.delay_min.map_or(took, |least| least.min(took));
-        self.delay_min = Some(least);
-        self.delay = Some(
-            self.delay
-                .map_or(took, |delay| took.max((delay * 3 + took) / 4)),
-        );
-        // Votes and proposals wait in the same queues, so these must stay short.
-        if took <= least + timeout / 4 {
-            self.window += 1;
-        } else {
-            self.window = self.window.saturating_sub(1);
-        }
+        let (place, node) = chosen?;
+        self.turn = place + 1;
+        Some(node)
     }
 }

@@ -50,7 +50,7 @@ pub struct Transfer {
     missing: usize,
     /// All chunks below this one are held.
     next: usize,
-    sources: Sources,
+    pub(super) sources: Sources,
     /// How many chunks a holder serves in which time.
     pub(super) rate: Option<(usize, Duration)>,
     /// The pieces that the host checks and stores, with their senders.
@@ -209,19 +209,16 @@ impl Transfer {
             timeout: t0,
         };
         self.asked_at = now;
-        self.sources.expire(&allowance, now);
-        let all_failed = self.holders.iter().all(|node| self.sources.is_silent(node));
-        let nodes = if all_failed {
-            others.union(self.holders)
-        } else {
-            self.holders
-        };
-        let missing = self.missing_places().into_iter().map(u64::from);
-        let requests = self.sources.assign(missing, nodes, &allowance, now);
+        let holders = self.holders;
+        let places = self.missing_places().into_iter();
+        let missing = places.map(|place| (u64::from(place), holders));
+        let requests = self
+            .sources
+            .assign(missing, others.union(holders), &allowance, now);
         let place = |piece| u32::try_from(piece).expect("one of the missing places");
         requests
             .into_iter()
-            .map(|(node, piece)| (node, place(piece)))
+            .map(|request| (request.node, place(request.piece)))
             .collect()
     }
 

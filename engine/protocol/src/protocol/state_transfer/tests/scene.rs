@@ -16,8 +16,9 @@ use crate::message::{Message, Snapshot, SnapshotCertificate, SnapshotSignature, 
 use crate::protocol::Replica;
 use crate::protocol::peers::Peers;
 use crate::protocol::testing::{batch, bundle, client, identity, request, setup, six};
+use crate::protocol::vote::Vote;
 use crate::snapshot::{CHUNK_BYTES_MAX, Certification};
-use crate::types::{Decree, Digest, NodeId, Party, RecordSeq, Time};
+use crate::types::{Decree, Digest, NodeId, Party, RecordSeq, Regency, Time};
 
 pub const MS: Duration = Duration::from_millis(1);
 /// No run lasts longer.
@@ -58,6 +59,8 @@ enum Due {
     Link(usize, Box<Due>),
     /// The others tell what they have learned.
     Statuses,
+    /// The leader proposes what is new, and the other acceptors vote for it.
+    Proposals(Decree),
 }
 
 pub struct Scene {
@@ -88,6 +91,10 @@ pub struct Surroundings {
     pub executed: Decree,
     pub is_installed: bool,
     pub received_bytes: usize,
+    /// The highest decree whose body the learner has asked for.
+    pub fetched_up_to: Decree,
+    is_live: bool,
+    pub proposes_wrong_bodies: bool,
 }
 
 impl Scene {
@@ -128,6 +135,9 @@ impl Scene {
             executed: Decree::NONE,
             is_installed: false,
             received_bytes: 0,
+            fetched_up_to: Decree::NONE,
+            is_live: false,
+            proposes_wrong_bodies: false,
         };
         let replica = Replica::new(setup).unwrap();
         let mut scene = Scene { replica, world };
@@ -138,6 +148,13 @@ impl Scene {
     /// The others have learned up to `decree`, and go on at this rate.
     pub fn order(&mut self, decree: u64, per_second: u64) {
         self.world.order = (Decree(decree), self.world.now, per_second);
+    }
+
+    /// From now on, the learner gets proposals and votes. Only the proposals wait on its link.
+    pub fn propose_to_learner(&mut self) {
+        let world = &mut self.world;
+        world.is_live = true;
+        world.schedule(world.now, Due::Proposals(world.newest()));
     }
 
     /// The learner loses its state. `decrees`: of the snapshots of the correct learners and of the liar.
@@ -206,6 +223,7 @@ impl Scene {
                 world.received_bytes += bytes;
                 world.schedule(world.link_free_at, *due);
             }
+            Due::Proposals(proposed) => world.propose_above(proposed),
             Due::Statuses => {
                 let status = Status {
                     learned: world.newest(),
@@ -225,6 +243,31 @@ impl Surroundings {
     pub fn newest(&self) -> Decree {
         let (decree, at, per_second) = self.order;
         decree.plus((self.now.0 - at.0) * per_second / 1_000_000_000)
+    }
+
+    fn propose_above(&mut self, proposed: Decree) {
+        let (newest, arrival) = (self.newest(), self.now + self.setting.one_way);
+        for decree in (proposed.0 + 1..=newest.0).map(Decree) {
+            let vote = Vote::new(Regency(0), decree, self.batch.value());
+            let body = match self.proposes_wrong_bodies {
+                true => Batch::noop(&self.configuration.scope()).body().clone(),
+                false => self.batch.body().clone(),
+            };
+            let bytes = body.len();
+            let proposal = Message::Propose {
+                regency: vote.regency,
+                decree,
+                value: vote.value,
+                seal: None,
+                body,
+            };
+            let due = Box::new(Due::Input(from(NodeId(0), proposal)));
+            self.schedule(arrival, Due::Link(bytes, due));
+            for node in [0, 1, 2, 4, 5].map(NodeId) {
+                self.schedule(arrival + MS, Due::Input(from(node, vote.message())));
+            }
+        }
+        self.schedule(self.now + MS, Due::Proposals(newest));
     }
 
     fn certificate(&self, decree: Decree) -> SnapshotCertificate {
@@ -286,6 +329,9 @@ impl Surroundings {
 
     fn on_message(&mut self, node: NodeId, message: &Message<'_>) {
         let (now, body) = (self.now, self.batch.body().clone());
+        if let Message::Fetch { decree, .. } = *message {
+            self.fetched_up_to = self.fetched_up_to.max(decree);
+        }
         match *message {
             Message::Ping { number } => {
                 self.answer(now, 0, Due::Input(from(node, Message::Pong { number })));
@@ -388,7 +434,10 @@ impl Effects for Surroundings {
 
     fn observe(&mut self, event: Event) {
         if let Event::Refused { why, .. } = event {
-            assert_eq!(why, Refusal::Unasked, "only late answers are refused");
+            let is_expected = why == Refusal::Unasked
+                || why == Refusal::OutsideWindow && self.is_live
+                || why == Refusal::WrongBody && self.proposes_wrong_bodies;
+            assert!(is_expected, "{why:?}");
         }
         self.is_installed |= matches!(event, Event::Installed { .. });
     }

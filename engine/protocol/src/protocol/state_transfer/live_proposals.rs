@@ -1,0 +1,154 @@
+//! What the leader sends a learner with a gap anyway, so that the learner need not fetch it.
+//!
+//! | event | rule (protocol.md section 5.3) |
+//! |---|---|
+//! | a proposal comes above the learner's window | the learner keeps its body until the window reaches it |
+//! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed |
+//! | a decided decree lacks its body | it pings the leader, because votes overtake a proposal on a slow link |
+//! | the pong comes, or an interval has passed | the proposal is missed, so the learner fetches the body |
+//!
+//! A kept body decides nothing. It passes the same checks as a fetched one.
+//!
+//! *Bounds.* Half of the bytes that the bodies of one window may have, give or take one body.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use twostep_net::pool::__private::window_bytes;
+use twostep_net::pool::Body;
+
+use crate::protocol::member::Member;
+use crate::protocol::ordering::Ordering;
+use crate::protocol::turn::Turn;
+use crate::protocol::vote::ReceivedProposal;
+use crate::types::{Decree, NodeId, NodeSet, Time, Value};
+
+/// What a kept body costs beyond its length: its entry, and the rest of its buffer.
+const OVERHEAD_BYTES: usize = 1 << 10;
+
+/// An unanswered ping is repeated this often in each T0.
+const PINGS_PER_T0: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct LiveProposals {
+    kept: BTreeMap<Decree, Kept>,
+    kept_bytes: usize,
+    has_lied: bool,
+    /// No proposal up to this decree is still on its way.
+    missed_up_to: Decree,
+    /// The unanswered pings, each with the highest decree that was decided when it left.
+    pings: VecDeque<(Time, Decree)>,
+    /// When it pings again. None unless a missing body waits for a pong.
+    ping_at: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    leader: NodeId,
+    value: Value,
+    body: Body,
+}
+
+impl LiveProposals {
+    pub fn keep(&mut self, leader: NodeId, proposal: &ReceivedProposal, member: &Member) {
+        // A new leader leaves out the bodies that most acceptors hold.
+        if self.has_lied || proposal.body.is_empty() || self.kept_bytes >= bytes_max(member) {
+            return;
+        }
+        let kept = Kept {
+            leader,
+            value: proposal.vote.value,
+            body: proposal.body.clone(),
+        };
+        self.kept_bytes += kept.bytes();
+        if let Some(replaced) = self.kept.insert(proposal.vote.decree, kept) {
+            self.kept_bytes -= replaced.bytes();
+        }
+    }
+
+    pub fn holds(&self, decree: Decree, value: Value) -> bool {
+        let kept = self.kept.get(&decree);
+        kept.is_some_and(|kept| kept.value == value)
+    }
+
+    /// Gives the learner the body that it waits for. Returns whether that body was kept.
+    pub fn release(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) -> bool {
+        let learned = ordering.learned();
+        while self.take_first(learned).is_some() {}
+        let learner = ordering.learner.as_ref();
+        let Some((decree, value)) = learner.and_then(|learner| learner.waits_for_body()) else {
+            return false;
+        };
+        let Some(kept) = self.take_first(decree).filter(|kept| kept.value == value) else {
+            return false;
+        };
+        match ordering.take_body(kept.leader, (decree, value), kept.body, turn) {
+            Ok(batch) => ordering.keep_body(decree, batch, turn),
+            Err(why) => {
+                // Otherwise each wrong body would cost a round trip of its own.
+                self.kept.clear();
+                self.kept_bytes = 0;
+                self.has_lied = true;
+                turn.refuse(kept.leader, why);
+            }
+        }
+        !self.has_lied
+    }
+
+    /// The highest decree whose proposal will not come any more. `known` is decided.
+    pub fn missed_up_to(&mut self, leader: NodeId, known: Decree, turn: &Turn<'_>) -> Decree {
+        let (now, interval) = (turn.now, turn.member.interval());
+        let answered = turn.peers.in_flight.answered(leader);
+        // Each node pings all others in each interval, so this leader is down or cut off, or is this node.
+        if answered.is_none_or(|at| now.since(at) > interval * 2) {
+            self.pings.clear();
+            self.missed_up_to = self.missed_up_to.max(known);
+        }
+        let is_over =
+            |(at, _): &mut (Time, Decree)| Some(*at) <= answered || now.since(*at) >= interval;
+        while let Some((_, decided)) = self.pings.pop_front_if(is_over) {
+            self.missed_up_to = self.missed_up_to.max(decided);
+        }
+        self.ping_at = None;
+        self.missed_up_to
+    }
+
+    /// Asks the leader whether proposals up to `known` are still on their way, unless it just did.
+    pub fn ping(&mut self, leader: NodeId, known: Decree, turn: &mut Turn<'_>) {
+        if known <= self.missed_up_to {
+            return;
+        }
+        let pause = turn.member.t0() / PINGS_PER_T0;
+        let next = self.pings.back().map(|(at, _)| *at + pause);
+        self.ping_at = next.filter(|at| *at > turn.now);
+        if self.ping_at.is_none() {
+            turn.ping(NodeSet::one(leader));
+            self.pings.push_back((turn.now, known));
+            self.ping_at = Some(turn.now + pause);
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Time> {
+        self.ping_at
+    }
+
+    /// Removes the lowest kept body, unless it is above `last`.
+    fn take_first(&mut self, last: Decree) -> Option<Kept> {
+        let first = self.kept.first_entry()?;
+        let kept = (*first.key() <= last).then(|| first.remove())?;
+        self.kept_bytes -= kept.bytes();
+        Some(kept)
+    }
+}
+
+impl Kept {
+    fn bytes(&self) -> usize {
+        self.body.len() + OVERHEAD_BYTES
+    }
+}
+
+/// The window of a learner that lags is almost empty, because it fetches the lowest bodies first.
+fn bytes_max(member: &Member) -> usize {
+    let largest = u64::from(member.configuration.limits().body_bytes_max) * member.window();
+    let largest = usize::try_from(largest).unwrap_or(usize::MAX);
+    window_bytes(&member.pool).map_or(largest, |bytes| bytes.min(largest)) / 2
+}

@@ -1,0 +1,212 @@
+//! What a learner knows of one source: its open requests, its window, and how fast it answers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::types::Time;
+
+/// Slow answers stretch the time-out of their source by this factor at most.
+const STRETCH_MAX: u32 = 16;
+
+/// After this many of the shortest time-outs, a request is lost even without a pong.
+const LOST_AFTER_TIMEOUTS: u32 = 128;
+
+/// A slow source pauses this many times as long as its last request took.
+const PAUSE_FACTOR: u32 = 3;
+
+/// What one source may be asked.
+#[derive(Clone, Debug)]
+pub(in crate::protocol::state_transfer) struct Allowance {
+    /// How many requests may be open.
+    pub window: RangeInclusive<usize>,
+    /// At most this many requests in any period of this length. Servers drop further ones.
+    pub rate: Option<(usize, Duration)>,
+    /// The shortest time after which a request is overdue.
+    pub timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Source {
+    /// By piece: when it was asked for. A request stays open if another source brings the piece.
+    open: BTreeMap<u64, Time>,
+    /// Their answers may still come, if the disk of the source was slow.
+    lost: BTreeMap<u64, Time>,
+    window: usize,
+    /// When each recent request stops counting for the rate.
+    recent: VecDeque<Time>,
+    /// How long its answers take. It rises at once, and falls gradually.
+    delay: Option<Duration>,
+    delay_min: Option<Duration>,
+    /// Since its last answer, a request has become overdue, or a piece was wrong.
+    is_silent: bool,
+    barred_until: Time,
+    rests_until: Time,
+    /// The earliest time for its next ping.
+    pings_from: Time,
+}
+
+impl Source {
+    pub fn has_room(&self, allowance: &Allowance, now: Time) -> bool {
+        self.open.len() < self.window
+            && self.barred_until <= now
+            && allowance
+                .rate
+                .is_none_or(|(most, _)| self.recent.len() < most)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    pub fn owes(&self, piece: u64) -> bool {
+        self.open.contains_key(&piece)
+    }
+
+    pub fn was_asked(&self, piece: u64) -> bool {
+        self.owes(piece) || self.lost.contains_key(&piece)
+    }
+
+    /// The end of its pause, if it counts as slow.
+    pub fn rests_until(&self) -> Time {
+        self.rests_until
+    }
+
+    /// How long it leaves a piece to other sources, if this many owe it.
+    pub fn patience(&self, timeout: Duration, owing: usize) -> Duration {
+        // Until it has answered, nothing shows that it is faster. If several sources are slow with the
+        // same piece, the learner's own link is probably the cause.
+        let doublings = 2 * (owing.clamp(1, 3) - 1);
+        let unmeasured = timeout * (1 << doublings);
+        self.delay.map_or(unmeasured, |delay| delay * 3 / 2)
+    }
+
+    /// None unless it is measured, and takes no longer than usual at present.
+    pub fn patience_if_prompt(&self, now: Time) -> Option<Duration> {
+        let patience = self.delay.filter(|_| !self.is_silent)? * 3 / 2;
+        let is_late = self.oldest().is_some_and(|at| now.since(at) > patience);
+        (!is_late).then_some(patience)
+    }
+
+    pub fn is_slower_than(&self, patience: Duration) -> bool {
+        self.is_silent || self.delay.is_some_and(|delay| delay > patience)
+    }
+
+    /// Until when a source with this patience leaves the piece to this one.
+    pub fn awaited_until(&self, piece: u64, patience: Duration) -> Option<Time> {
+        let asked_at = *self.open.get(&piece)?;
+        // A withheld answer is not measured yet, and could hold up each further window until it is lost.
+        let (_, &lowest_asked_at) = self.open.first_key_value()?;
+        Some(asked_at.min(lowest_asked_at) + patience)
+    }
+
+    /// When it may get room or a ping, or take over one of the requests that were just made.
+    pub fn timers(
+        &self,
+        timeout: Duration,
+        has_asked: bool,
+        now: Time,
+    ) -> impl Iterator<Item = Time> {
+        let overdue_at = self.oldest().map(|at| at + self.timeout(timeout));
+        [
+            overdue_at.map(|at| at.max(self.pings_from)),
+            has_asked.then(|| now + self.patience(timeout, 1)),
+            self.recent.front().copied(),
+            Some(self.barred_until),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub fn ask(&mut self, piece: u64, allowance: &Allowance, now: Time) {
+        let before = self.open.insert(piece, now);
+        assert!(before.is_none(), "a source owes each piece once");
+        self.recent
+            .extend(allowance.rate.map(|(_, period)| now + period));
+    }
+
+    /// Applies the passing of time, and the bounds of this allowance.
+    pub fn expire(&mut self, allowance: &Allowance, now: Time) {
+        self.lose(allowance.timeout * LOST_AFTER_TIMEOUTS, now);
+        let (least, most) = allowance.window.clone().into_inner();
+        self.window = self.window.clamp(least, most);
+        while self.lost.len() > most {
+            self.lost.pop_first();
+        }
+        self.recent.retain(|until| *until > now);
+    }
+
+    /// Whether to ping it now, to tell a lost answer from one that waits on the link.
+    pub fn pings(&mut self, timeout: Duration, now: Time) -> bool {
+        let overdue_at = self.oldest().map(|at| at + self.timeout(timeout));
+        let pings = overdue_at.is_some_and(|at| at.max(self.pings_from) <= now);
+        if pings {
+            self.is_silent = true;
+            self.pings_from = now + timeout;
+        }
+        pings
+    }
+
+    /// The pong follows all answers on the link. But a source answers pings at once, and may read a
+    /// piece from its disk. So only the requests are lost that were overdue when the ping left.
+    pub fn on_pong(&mut self, pinged_at: Time, timeout: Duration) {
+        self.lose(self.timeout(timeout), pinged_at);
+    }
+
+    /// Returns whether it was asked for the piece.
+    pub fn on_answer(&mut self, piece: u64, timeout: Duration, now: Time) -> bool {
+        match (self.lost.remove(&piece), self.open.remove(&piece)) {
+            (None, None) => return false,
+            (Some(at), None) | (None, Some(at)) => self.measure(now.since(at), timeout, now),
+            // It may answer either request (Karn's rule). A second copy would answer the later one.
+            (Some(_), Some(at)) => {
+                self.lost.insert(piece, at);
+            }
+        }
+        self.is_silent = false;
+        true
+    }
+
+    pub fn bar(&mut self, until: Time) {
+        self.is_silent = true;
+        self.barred_until = until;
+    }
+
+    fn oldest(&self) -> Option<Time> {
+        self.open.values().min().copied()
+    }
+
+    fn timeout(&self, least: Duration) -> Duration {
+        (self.delay.unwrap_or_default() * 2).clamp(least, least * STRETCH_MAX)
+    }
+
+    /// Gives up the requests that had this age at this time.
+    fn lose(&mut self, age: Duration, time: Time) {
+        let open = self.open.len();
+        self.lost
+            .extend(self.open.extract_if(.., |_, at| time.since(*at) >= age));
+        let lost = open - self.open.len();
+        self.is_silent |= lost > 0;
+        self.window = self.window.saturating_sub(lost);
+    }
+
+    fn measure(&mut self, took: Duration, timeout: Duration, now: Time) {
+        let least = self.delay_min.map_or(took, |least| least.min(took));
+        self.delay_min = Some(least);
+        self.delay = Some(
+            self.delay
+                .map_or(took, |delay| took.max((delay * 3 + took) / 4)),
+        );
+        self.rests_until = now + took * PAUSE_FACTOR;
+        // Votes and proposals wait in the same queues, so these must stay short.
+        if took <= least + timeout / 4 {
+            self.window += 1;
+        } else {
+            self.window = self.window.saturating_sub(1);
+        }
+    }
+}
