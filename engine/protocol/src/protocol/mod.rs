@@ -31,6 +31,7 @@ pub mod dispersal;
 mod forwarding;
 pub(crate) mod gate;
 mod in_flight;
+mod lag;
 mod laggards;
 pub mod lost_disk;
 mod member;
@@ -67,13 +68,13 @@ use self::client_auth::verifier::RequestVerifier;
 use self::dispersal::Dispersal;
 use self::forwarding::Forwarding;
 use self::gate::{Gate, GatePort};
+use self::lag::Lag;
 use self::member::Member;
 pub use self::ordering::DiskHistory;
 use self::ordering::Ordering;
 use self::ordering::rules::{Rules, Standard};
 use self::outbox::{Outbox, PendingSend};
 use self::peers::Peers;
-use self::readiness::CatchUpGoal;
 pub use self::readiness::{Readiness, RoleQuorum};
 use self::reads::Reads;
 use self::regency_change::RegencyChange;
@@ -135,7 +136,7 @@ struct SubProtocols {
     forwarding: Forwarding,
     /// As leader: the bundles of this turn whose signatures it checks together.
     unchecked: Vec<Bundle>,
-    catch_up_goal: CatchUpGoal,
+    lag: Lag,
     status_at: Time,
     /// When this leader proposes a decree that state machines want. None while it cannot propose.
     wake_at: Option<Time>,
@@ -186,7 +187,7 @@ impl Replica {
             round_trips: RoundTrips::new(&member),
             forwarding: Forwarding::default(),
             unchecked: Vec::new(),
-            catch_up_goal: CatchUpGoal::default(),
+            lag: Lag::new(member.interval()),
             status_at: Time(0),
         };
         if setup.disk_history == DiskHistory::Fresh {
@@ -596,7 +597,9 @@ impl SubProtocols {
         if ordering.learner.is_some() {
             let progress = ordering.progress(turn.member);
             let executed = ordering.execution.executed;
-            self.catch_up_goal.sample(executed, progress, now);
+            let receives = self.transfer.snapshots.transfer().is_some();
+            let has_state = ordering.execution.diverged.is_none() && !receives;
+            self.lag.sample(executed, progress, has_state, now);
         }
         let status = ordering.status(turn.member, now, turn.is_in_trouble());
         ordering.on_status(turn.member.me, &status, now, turn.member);

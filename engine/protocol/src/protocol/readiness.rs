@@ -3,8 +3,6 @@
 //! Each node says in its `Status` what keeps it from taking part. A node counts in the quorum of a
 //! role if its `Status` of the last two intervals says nothing against that role. An idle cluster is ready.
 
-use std::time::Duration;
-
 use crate::message::Status;
 use crate::protocol::Replica;
 use crate::types::{Decree, NodeId, NodeSet, Time};
@@ -43,32 +41,6 @@ impl Readiness {
     }
 }
 
-/// Whether this node executes as fast as the others learn. The goal is what f+1 learners had when it
-/// was set. Once this node has executed that, it sets the next goal.
-#[derive(Debug, Default)]
-pub(crate) struct CatchUpGoal {
-    decree: Decree,
-    reached_at: Option<Time>,
-}
-
-impl CatchUpGoal {
-    pub fn sample(&mut self, executed: Decree, progress: Decree, now: Time) {
-        if executed >= self.decree {
-            if self.decree > Decree::NONE {
-                self.reached_at = Some(now);
-            }
-            self.decree = progress;
-        }
-    }
-
-    /// The goal, if this node has not reached it within `patience` after the one before.
-    fn missed(&self, executed: Decree, patience: Duration, now: Time) -> Option<Decree> {
-        let recent = |at| now.since(at) <= patience;
-        let waits = executed < self.decree && !self.reached_at.is_some_and(recent);
-        waits.then_some(self.decree)
-    }
-}
-
 impl Replica {
     pub fn readiness(&self, now: Time) -> Readiness {
         let (member, ordering) = (&self.member, &self.protocols.ordering);
@@ -93,10 +65,7 @@ impl Replica {
         // The leader may be missing: the other proposers replace it once a request waits.
         let leadership = quorums.leadership.unwrap_or(1);
         let learners = member.learners();
-        let behind =
-            self.protocols
-                .catch_up_goal
-                .missed(ordering.execution.executed, patience, now);
+        let behind = self.protocols.lag.behind(ordering.execution.executed, now);
         let takes_part = |node: &NodeId| {
             let sound = |status: Status| promises(&status) && executes(&status);
             status(*node).is_some_and(sound) && (*node != member.me || behind.is_none())
@@ -120,13 +89,14 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::configuration::Admission;
     use crate::machine::{Input, JournalState};
     use crate::message::Message;
+    use crate::protocol::report::growing_lag;
     use crate::protocol::testing::TestNode;
-
-    const MS: u64 = 1_000_000;
 
     fn node() -> TestNode<()> {
         TestNode::one_of_six(0, Admission::Mac, |(), _| {})
@@ -221,18 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn a_node_under_load_may_be_two_t0_late_and_no_more() {
-        let (mut goal, patience) = (CatchUpGoal::default(), Duration::from_millis(200));
-        let at = |ms: u64| Time(ms * MS);
-        goal.sample(Decree(0), Decree(5), at(0));
-        assert_eq!(
-            goal.missed(Decree(4), patience, at(0)),
-            Some(Decree(5)),
-            "a late start"
-        );
-        goal.sample(Decree(5), Decree(20), at(100));
-        assert_eq!(goal.missed(Decree(15), patience, at(300)), None);
-        assert_eq!(goal.missed(Decree(15), patience, at(301)), Some(Decree(20)));
-        assert_eq!(goal.missed(Decree(20), patience, at(301)), None);
+    fn a_lag_grows_only_by_the_word_of_more_than_f_learners() {
+        for (claimants, lag) in [(1, None), (2, Some(1000))] {
+            let mut node = node();
+            for number in 1..=100 {
+                let learned = |peer| Decree(if peer <= claimants { number * 10 } else { 0 });
+                let status = |peer| Status {
+                    learned: learned(peer),
+                    ..Status::default()
+                };
+                hears(&mut node, (1..6).map(|peer| (peer, status(peer))));
+                node.now = node.now + node.replica.member.interval();
+                node.step(Input::Tick);
+                assert_eq!(node.replica.readiness(node.now).is_ready(), lag.is_none());
+            }
+            assert_eq!(growing_lag(&node.replica, node.now), lag);
+        }
     }
 }

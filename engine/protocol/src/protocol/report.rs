@@ -105,6 +105,14 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     ordering.agreed_time.clocks.wait_for(voted, now)
 }
 
+/// How many decrees this learner has yet to execute, if that number keeps growing.
+pub fn growing_lag(replica: &Replica, now: Time) -> Option<u64> {
+    let (ordering, lag) = (&replica.protocols.ordering, &replica.protocols.lag);
+    let executed = ordering.execution.executed;
+    let grows = lag.grows() && lag.behind(executed, now).is_some();
+    grows.then(|| ordering.progress(&replica.member).since(executed))
+}
+
 /// Whether this node tracks a request that is not settled yet.
 pub fn tracks_requests(replica: &Replica) -> bool {
     let mut suspicion = replica.protocols.regency_change.suspicion.iter();

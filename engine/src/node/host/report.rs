@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use twostep_net::__private::used_bytes;
 use twostep_net::{Counters, PeerState};
+use twostep_protocol::__private::growing_lag;
 
 use super::execution::ExecutionReport;
 use super::hosted::HostedMachine;
@@ -12,6 +13,7 @@ use super::peer_watch::linked_for;
 use super::replica_host::Host;
 use crate::message::Status;
 use crate::node::links::report::LinksReport;
+use crate::node::observe::growing_lag::GrowingLag;
 use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
@@ -163,6 +165,7 @@ impl Host {
                 .named()
                 .chain(named(&counters))
                 .chain(self.vote_ahead(now).map(VoteAhead::counter))
+                .chain(growing_lag(replica, now).map(GrowingLag::counter))
                 .chain(
                     self.chain()
                         .into_iter()

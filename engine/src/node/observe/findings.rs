@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::consumers::ConsumersStatus;
 use super::gateway_links::unlinked_gateways;
+use super::growing_lag::GrowingLag;
 use super::orders::{differing_states, listed, tolerated_faults};
 use super::peer_reports::PeerReports;
 use super::space::SpaceStatus;
@@ -100,6 +101,10 @@ const CONSUMER_BEHIND: Remedy = Remedy(
 );
 const CONSUMER_DIFFERS: Remedy = Remedy("Consumer diverged", CONSUMER_BEHIND.1);
 const SLOW: Remedy = Remedy("Overload", "Look for other users of its disk.");
+const FALLS_BEHIND: Remedy = Remedy(
+    "Node falls behind",
+    "Its link, disk or CPU is too slow for the load. Stop no other node until it has caught up.",
+);
 const ASK_IT: Remedy = Remedy(
     "First look",
     "Run `twostep status --dir NODE-FOLDER` for that node.",
@@ -426,7 +431,8 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
         };
         remedy.of(format!("Node {node} executes nothing: {why}."))
     });
-    [diverged, stall, abstains, journal, clock, vote]
+    let lag = GrowingLag::of(status).map(|lag| FALLS_BEHIND.of(lag.in_words(node)));
+    [diverged, stall, abstains, journal, clock, vote, lag]
         .into_iter()
         .flatten()
 }
@@ -437,6 +443,19 @@ mod tests {
 
     use super::*;
     use crate::node::observe::testing::learner;
+
+    #[test]
+    fn a_lag_that_grows_is_a_finding() {
+        let mut status = learner(1, 9, "a");
+        assert!(findings(&[&status], &status, true).is_empty());
+        status.counters.insert(GrowingLag::COUNTER.to_owned(), 70);
+        let found = findings(&[&status], &status, true).remove(0);
+        assert_eq!(
+            found.what,
+            "Node 1 FALLS BEHIND: it lags by 70 decrees, and its lag keeps growing."
+        );
+        assert_eq!(found.page, "Node falls behind");
+    }
 
     #[test]
     fn one_node_cannot_convict_another() {

@@ -5,6 +5,7 @@ pub(crate) mod consumers;
 pub mod control;
 pub mod findings;
 pub(crate) mod gateway_links;
+pub(crate) mod growing_lag;
 pub(crate) mod memory;
 #[cfg(feature = "ops")]
 pub mod ops;

@@ -3,6 +3,7 @@
 //! A node that was asked can fail the command by what it says of itself, or by its silence: nothing tells
 //! a false confession from a true one. What it says of others counts only if more nodes say so than may lie.
 
+use super::growing_lag::GrowingLag;
 use super::orders::{differing_states, in_one_line, tolerated_faults};
 use super::space::SpaceStatus;
 use super::status::NodeStatus;
@@ -25,6 +26,7 @@ fn troubled(known: &[&NodeStatus], asked: usize) -> usize {
         let storage = StorageStatus::of(node).unwrap_or_default();
         node.diverged.is_some()
             || node.stall().is_some()
+            || GrowingLag::of(node).is_some()
             || SpaceStatus::of(node).is_some_and(|it| it.is_gate_shut)
             || Work::ALL.iter().any(|work| work.stalled_seconds(node) > 0)
             || storage.is_repairing()
@@ -83,7 +85,8 @@ mod tests {
 
     #[test]
     fn one_confession_names_its_node_and_fails_no_quorum() {
-        let confessions: [Lie; 6] = [
+        let confessions: [Lie; 7] = [
+            |it| set(it, GrowingLag::COUNTER, 1),
             |it| it.diverged = Some(1),
             |it| set(it, "storage.lacking", 1),
             |it| set(it, "storage.damaged_files", 1),

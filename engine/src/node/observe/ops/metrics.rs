@@ -10,6 +10,7 @@ use prometheus_client::registry::Registry;
 use crate::node::observe::chain_progress::ChainProgress;
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::gateway_links::{UNLINKED, unlinked_gateways};
+use crate::node::observe::growing_lag::GrowingLag;
 use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::peer_reports::PeerReports;
 use crate::node::observe::safe_to_stop::why_unsafe_to_stop;
@@ -296,6 +297,7 @@ impl Output<'_> {
         left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
         left.retain(|(name, _)| !name.starts_with(STALLED) && !name.starts_with(UNLINKED));
         left.retain(|(name, _)| *name != VoteAhead::COUNTER);
+        left.retain(|(name, _)| *name != GrowingLag::COUNTER);
         left.retain(|(name, _)| !ChainProgress::COUNTERS.contains(&name.as_str()));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
