@@ -14,6 +14,7 @@
 //! *Bounds.* [`MESSAGES_MAX`] messages for each peer. Older ones count as arrived.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::protocol::vote::Vote;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Time, Value};
@@ -26,6 +27,9 @@ const MESSAGES_MAX: usize = 1024;
 
 /// Sets these pings apart from those that measure round trips or probe the links.
 const MARK: u64 = 1 << 62;
+
+/// How long a late pong shows that its link is slow.
+const SLOW_FOR: Duration = Duration::from_secs(16);
 
 /// Names the content of a large message. If two names collide, one message waits for a pong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +53,8 @@ struct Link {
     messages: VecDeque<(Time, Payload)>,
     /// When the newest ping left that the peer has answered.
     answered: Option<Time>,
+    /// The longest recent wait for a pong, and until when it counts.
+    slowest: (Duration, Time),
 }
 
 impl Payload {
@@ -119,6 +125,10 @@ impl InFlight {
         let link = self.links.get_mut(usize::from(node.0));
         let link = link.filter(|_| is_possible)?;
         link.answered = link.answered.max(Some(sent_at));
+        let (took, (slowest, until)) = (now.since(sent_at), link.slowest);
+        if took >= slowest || now >= until {
+            link.slowest = (took, now + SLOW_FOR);
+        }
         let arrived = link.messages.partition_point(|(at, _)| *at <= sent_at);
         link.messages.drain(..arrived);
         Some(sent_at)
@@ -127,6 +137,12 @@ impl InFlight {
     /// When the newest ping left that this peer has answered.
     pub fn answered(&self, node: NodeId) -> Option<Time> {
         self.links.get(usize::from(node.0))?.answered
+    }
+
+    /// The longest time that a recent pong of this peer took.
+    pub fn slowest(&self, node: NodeId) -> Duration {
+        let link = self.links.get(usize::from(node.0));
+        link.map_or(Duration::ZERO, |link| link.slowest.0)
     }
 
     /// It is later than `now`, because an ordinary ping of this turn may have left already.

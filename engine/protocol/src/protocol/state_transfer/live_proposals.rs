@@ -5,13 +5,18 @@
 //! | a proposal comes above the learner's window | the learner keeps its body until the window reaches it |
 //! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed |
 //! | a decided decree lacks its body | it pings the leader, because votes overtake a proposal on a slow link |
-//! | the pong comes, or an interval has passed | the proposal is missed, so the learner fetches the body |
+//! | the pong comes | the proposal is missed, so the learner fetches the body |
+//! | no pong comes, and the learner has fetched nothing for a while | the same, unless the proposals have kept up meanwhile |
+//!
+//! The learner's own fetches delay the proposals on a slow link. If it fetched those bodies, too, the
+//! link would stay full for ever. So it judges the leader only while it fetches nothing.
 //!
 //! A kept body decides nothing. It passes the same checks as a fetched one.
 //!
 //! *Bounds.* Half of the bytes that the bodies of one window may have, give or take one body.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use twostep_net::pool::__private::window_bytes;
 use twostep_net::pool::Body;
@@ -28,6 +33,12 @@ const OVERHEAD_BYTES: usize = 1 << 10;
 /// An unanswered ping is repeated this often in each T0.
 const PINGS_PER_T0: u32 = 8;
 
+/// The most unanswered pings that it remembers.
+const PINGS_MAX: usize = 256;
+
+/// For so many trials in a row, proposals that keep up excuse a missing pong.
+const TRIALS_MAX: u32 = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct LiveProposals {
     kept: BTreeMap<Decree, Kept>,
@@ -39,6 +50,16 @@ pub(super) struct LiveProposals {
     pings: VecDeque<(Time, Decree)>,
     /// When it pings again. None unless a missing body waits for a pong.
     ping_at: Option<Time>,
+    trial: Option<Trial>,
+}
+
+/// A time in which the leader has the learner's link to itself.
+#[derive(Clone, Copy, Debug)]
+struct Trial {
+    began: Time,
+    learned: Decree,
+    lag: u64,
+    number: u32,
 }
 
 #[derive(Debug)]
@@ -95,21 +116,63 @@ impl LiveProposals {
     }
 
     /// The highest decree whose proposal will not come any more. `known` is decided.
-    pub fn missed_up_to(&mut self, leader: NodeId, known: Decree, turn: &Turn<'_>) -> Decree {
+    pub fn missed_up_to(
+        &mut self,
+        leader: NodeId,
+        learned: Decree,
+        known: Decree,
+        turn: &Turn<'_>,
+    ) -> Decree {
         let (now, interval) = (turn.now, turn.member.interval());
-        let answered = turn.peers.in_flight.answered(leader);
-        // Each node pings all others in each interval, so this leader is down or cut off, or is this node.
-        if answered.is_none_or(|at| now.since(at) > interval * 2) {
+        let heard_at = turn.peers.status(leader).map(|(_, at)| at);
+        if leader == turn.member.me || heard_at.is_none_or(|at| now.since(at) > interval * 2) {
             self.pings.clear();
             self.missed_up_to = self.missed_up_to.max(known);
         }
-        let is_over =
-            |(at, _): &mut (Time, Decree)| Some(*at) <= answered || now.since(*at) >= interval;
+        // On a fast link it must learn before its timer suspects a leader whose link has just failed.
+        let slowest = turn.peers.in_flight.slowest(leader);
+        let patience = (slowest * 2).min(interval).max(turn.member.t0() / 4);
+        let has_failed = self.has_failed_trial(learned, known, patience, now);
+        let answered = turn.peers.in_flight.answered(leader);
+        let is_over = |(at, _): &mut (Time, Decree)| {
+            Some(*at) <= answered || has_failed && now.since(*at) >= patience
+        };
         while let Some((_, decided)) = self.pings.pop_front_if(is_over) {
             self.missed_up_to = self.missed_up_to.max(decided);
         }
         self.ping_at = None;
         self.missed_up_to
+    }
+
+    /// Whether the leader has had the link to itself for this long, and has not kept up.
+    fn has_failed_trial(
+        &mut self,
+        learned: Decree,
+        known: Decree,
+        patience: Duration,
+        now: Time,
+    ) -> bool {
+        if learned < self.missed_up_to || self.pings.is_empty() {
+            self.trial = None;
+            return false;
+        }
+        let next = Trial {
+            began: now,
+            learned,
+            lag: known.since(learned),
+            number: 1,
+        };
+        let trial = *self.trial.get_or_insert(next);
+        if now.since(trial.began) < patience {
+            return false;
+        }
+        let keeps_up = learned > trial.learned && next.lag <= trial.lag;
+        let goes_on = keeps_up && trial.number < TRIALS_MAX;
+        self.trial = goes_on.then_some(Trial {
+            number: trial.number + 1,
+            ..next
+        });
+        !goes_on
     }
 
     /// Asks the leader whether proposals up to `known` are still on their way, unless it just did.
@@ -122,6 +185,9 @@ impl LiveProposals {
         self.ping_at = next.filter(|at| *at > turn.now);
         if self.ping_at.is_none() {
             turn.ping(NodeSet::one(leader));
+            if self.pings.len() == PINGS_MAX {
+                self.pings.pop_front();
+            }
             self.pings.push_back((turn.now, known));
             self.ping_at = Some(turn.now + pause);
         }

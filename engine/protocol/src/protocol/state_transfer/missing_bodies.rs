@@ -21,7 +21,9 @@ impl StateTransfer {
         };
         let (member, known) = (turn.member, known(ordering, turn.member));
         let leader = member.configuration.leader(ordering.regency);
-        let missed_up_to = self.live.missed_up_to(leader, known, turn);
+        let missed_up_to = self
+            .live
+            .missed_up_to(leader, learner.learned(), known, turn);
         let missed_up_to = missed_up_to.max(learner.learned());
         self.review_backlog(learner, known, turn);
         if let Some(backlog) = &mut self.backlog

@@ -73,9 +73,10 @@ fn a_learner_that_returns_under_load_receives_each_body_about_once() {
                 copies <= COPIES_MAX && took <= least * 2 + 5000 * MS,
                 "{case}"
             );
-            // On slower links, a proposal may wait longer than the interval that the learner allows it.
-            let has_fetched_live = scene.world.fetched_up_to.0 > missed;
-            assert!(mbit < 20 || !has_fetched_live, "{case}");
+            assert!(
+                scene.world.fetched_up_to.0 <= missed,
+                "{case}: it fetched a live body"
+            );
         }
     }
 }
@@ -87,10 +88,21 @@ fn a_learner_on_a_slow_link_does_not_fetch_what_the_leader_is_sending() {
     scene.order(0, 2);
     scene.propose_to_learner();
     scene.run(|world| world.executed.0 == 20);
-    assert_eq!(
-        (scene.world.executed.0, scene.world.fetched_up_to.0),
-        (20, 0)
-    );
+    assert_eq!(scene.world.executed.0, 20);
+    // Only the first late pong shows that the link is slow.
+    let fetched_up_to = scene.world.fetched_up_to;
+    assert!(fetched_up_to.0 <= 2, "{fetched_up_to:?}");
+}
+
+#[test]
+fn a_leader_that_answers_no_pings_hardly_holds_up_a_learner() {
+    let took = [false, true].map(|lies| {
+        let mut scene = Scene::new(NEAR);
+        scene.world.leader_ignores_pings = lies;
+        scene.order(1000, 0);
+        scene.run(|world| world.executed.0 == 1000)
+    });
+    assert!(took[1] <= took[0] + 150 * MS, "{took:?}");
 }
 
 #[test]

@@ -95,6 +95,7 @@ pub struct Surroundings {
     pub fetched_up_to: Decree,
     is_live: bool,
     pub proposes_wrong_bodies: bool,
+    pub leader_ignores_pings: bool,
 }
 
 impl Scene {
@@ -138,6 +139,7 @@ impl Scene {
             fetched_up_to: Decree::NONE,
             is_live: false,
             proposes_wrong_bodies: false,
+            leader_ignores_pings: false,
         };
         let replica = Replica::new(setup).unwrap();
         let mut scene = Scene { replica, world };
@@ -333,6 +335,7 @@ impl Surroundings {
             self.fetched_up_to = self.fetched_up_to.max(decree);
         }
         match *message {
+            Message::Ping { .. } if node == NodeId(0) && self.leader_ignores_pings => {}
             Message::Ping { number } => {
                 self.answer(now, 0, Due::Input(from(node, Message::Pong { number })));
             }
