@@ -162,7 +162,7 @@ fn a_node_that_keeps_fetching_a_body_gets_one_copy_at_a_time() {
         value: proposal.batch.value(),
     };
     assert_one_at_a_time(&run(&mut acceptor, |node| {
-        node.receive(PEER.0, fetch.clone())
+        node.receive(PEER.0, fetch.clone());
     }));
 }
 
@@ -188,7 +188,7 @@ fn a_proposer_that_keeps_asking_for_a_retry_gets_one_copy_at_a_time() {
         bundle: large_bundle().digest(),
     };
     assert_one_at_a_time(&run(&mut proposer, |node| {
-        node.receive(PEER.0, ask.clone())
+        node.receive(PEER.0, ask.clone());
     }));
 }
 

@@ -23,6 +23,7 @@ use twostep_net::pool::Body;
 
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::learner::Learner;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::ReceivedProposal;
 use crate::types::{Decree, NodeId, NodeSet, Time, Value};
@@ -96,7 +97,7 @@ impl LiveProposals {
         let learned = ordering.learned();
         while self.take_first(learned).is_some() {}
         let learner = ordering.learner.as_ref();
-        let Some((decree, value)) = learner.and_then(|learner| learner.waits_for_body()) else {
+        let Some((decree, value)) = learner.and_then(Learner::waits_for_body) else {
             return false;
         };
         let Some(kept) = self.take_first(decree).filter(|kept| kept.value == value) else {
