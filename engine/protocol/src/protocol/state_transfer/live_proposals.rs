@@ -60,6 +60,8 @@ struct Trial {
     began: Time,
     learned: Decree,
     lag: u64,
+    /// When the newest ping left that the leader had answered.
+    answered: Option<Time>,
     number: u32,
 }
 
@@ -126,15 +128,22 @@ impl LiveProposals {
     ) -> Decree {
         let (now, interval) = (turn.now, turn.member.interval());
         let heard_at = turn.peers.status(leader).map(|(_, at)| at);
-        if leader == turn.member.me || heard_at.is_none_or(|at| now.since(at) > interval * 2) {
+        if leader == turn.member.me || heard_at.is_none_or(|at| now.since(at) > interval * 4) {
             self.pings.clear();
             self.missed_up_to = self.missed_up_to.max(known);
         }
         // On a fast link it must learn before its timer suspects a leader whose link has just failed.
         let slowest = turn.peers.in_flight.slowest(leader);
         let patience = (slowest * 2).min(interval).max(turn.member.t0() / 4);
-        let has_failed = self.has_failed_trial(learned, known, patience, now);
         let answered = turn.peers.in_flight.answered(leader);
+        let next = Trial {
+            began: now,
+            learned,
+            lag: known.since(learned),
+            answered,
+            number: 1,
+        };
+        let has_failed = self.has_failed_trial(next, patience);
         let is_over = |(at, _): &mut (Time, Decree)| {
             Some(*at) <= answered || has_failed && now.since(*at) >= patience
         };
@@ -146,28 +155,22 @@ impl LiveProposals {
     }
 
     /// Whether the leader has had the link to itself for this long, and has not kept up.
-    fn has_failed_trial(
-        &mut self,
-        learned: Decree,
-        known: Decree,
-        patience: Duration,
-        now: Time,
-    ) -> bool {
-        if learned < self.missed_up_to || self.pings.is_empty() {
+    /// `next` is the trial that would begin now.
+    fn has_failed_trial(&mut self, next: Trial, patience: Duration) -> bool {
+        if next.learned < self.missed_up_to || self.pings.is_empty() {
             self.trial = None;
             return false;
         }
-        let next = Trial {
-            began: now,
-            learned,
-            lag: known.since(learned),
-            number: 1,
-        };
         let trial = *self.trial.get_or_insert(next);
-        if now.since(trial.began) < patience {
+        let lasted = next.began.since(trial.began);
+        if lasted < patience {
             return false;
         }
-        let keeps_up = learned > trial.learned && next.lag <= trial.lag;
+        // A queue of proposals that the learner has fetched already shows only in the pongs.
+        let drains = trial
+            .answered
+            .is_some_and(|at| next.answered > Some(at + lasted));
+        let keeps_up = drains || next.learned > trial.learned && next.lag <= trial.lag;
         let goes_on = keeps_up && trial.number < TRIALS_MAX;
         self.trial = goes_on.then_some(Trial {
             number: trial.number + 1,
