@@ -243,15 +243,19 @@ impl StateTransfer {
         from: NodeId,
         proposal: &ReceivedProposal,
         ordering: &Ordering,
-        turn: &Turn<'_>,
+        turn: &mut Turn<'_>,
     ) {
         let (member, vote) = (turn.member, proposal.vote);
+        let learned = ordering.learned();
+        // On a slow link, other nodes bring the certificate of a decree before its proposal comes.
+        let is_late = learned < vote.decree && vote.decree <= ordering.checkpoints.low;
         if self.pull.at.is_some()
-            && vote.decree > ordering.learned().plus(member.window())
+            && (is_late || vote.decree > learned.plus(member.window()))
             && vote.regency == ordering.regency
             && member.configuration.leader(vote.regency) == from
         {
             self.live.keep(from, proposal, member);
+            turn.agenda.learn |= is_late;
         }
     }
 
