@@ -12,7 +12,7 @@ from tables import Rows
 
 IN_FLIGHT = 32_768
 ALONE = f"one producer, {IN_FLIGHT:,} appends of 64 bytes in flight"
-LIGHT = {"one append at a time": "--pipeline 1", "100 appends a second": "--rate 100"}
+LIGHT = {"one append at a time": "--pipeline 1", "100 appends a second": "--rate 100", "5 appends a second": "--rate 5"}
 GREEDY = "--unchecked --clients 2 --pipeline 2 --misbehave"
 FLOODS = {
     "large batches": f"--producers 1 --op-bytes 64 --pipeline {IN_FLIGHT}",

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use twostep_engine::Cursor;
 
 use crate::clients::{administer, keygen};
-use crate::order;
 use crate::order_batches::{batch, lines_of};
 use crate::order_http::{append, gateway, open, request};
 use crate::support::{Ended, Testnet, base_port, eventually, run, twostep};
+use crate::{order, producer_command};
 
 pub const SMALL: &str = "--window 16 --checkpoint-every 8";
 
@@ -244,11 +244,14 @@ fn the_gateway_and_the_library_tell_the_same_end_of_an_expired_order() {
     let mut testnet = Testnet::running(4, "--order");
     administer(&testnet, 0, "set retention=1s --yes").ok();
     let (_, port) = gateway(&mut testnet);
-    let body = vec![0; 200 << 10];
-    let decree = append(port, "a", &body)["decree"].as_u64().unwrap();
+    // Each command is a new process, which orders its repeat. A gateway would look the key up.
+    let line = "x".repeat(200 << 10);
+    let send = || producer_command::append(&testnet.client(0), "--key large", &line);
+    send().ok();
+    let decree = append(port, "a", b"tea")["decree"].as_u64().unwrap();
     // A repeat is no operation. Such decrees expire only beyond 8 MiB.
     for _ in 0..50 {
-        append(port, "a", &body);
+        send().ok();
     }
     let last_operation = |cursor: &str| {
         let cursor: Cursor = cursor.trim().parse().unwrap();

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 37] = [
+const HOSTS: [&str; 41] = [
     "__private.rs",
     "node",
     "discovery",
@@ -33,7 +33,11 @@ const HOSTS: [&str; 37] = [
     "client/order_timeout.rs",
     "client/long_wait.rs",
     "client/timer.rs",
+    "client/consumers/commit_joiner.rs",
     "client/consumers/requests.rs",
+    "client/quota_watch.rs",
+    "client/repeats.rs",
+    "client/throttling.rs",
     "client/extent.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::message::batch::Bundle;
-use crate::types::{ClientId, Decree, Time};
+use crate::message::batch::{Bundle, Request, RequestKind};
+use crate::types::{ClientId, Decree, SessionId, Time};
 
 /// What a bundle, and each of its calls, costs the cluster besides bytes, in bytes: checks, a
 /// look at the session table, a reply.
@@ -60,13 +60,23 @@ pub(super) struct InFlight {
     pub since: Time,
 }
 
-/// What a bundle costs the cluster, in bytes. The requests of a batch of appends have one session and
-/// seq. A client gains no execution by imitating that, because each seq runs at most once.
+/// What a bundle costs the cluster, in bytes. The members of a batch of appends have the session and
+/// seq of their head, or no session behind the head of a named producer. A client gains no execution
+/// by imitating that, because each seq runs at most once.
 pub(super) fn cost_of(bundle: &Bundle) -> usize {
-    let mut previous = None;
-    let names = bundle.view().requests().map(|one| (one.session, one.seq));
-    let calls = names.filter(|name| previous.replace(*name) != Some(*name));
-    bundle.len() + BUNDLE_COST + calls.count() * CALL_COST
+    let mut calls = 0;
+    let mut head: Option<Request<'_>> = None;
+    for request in bundle.view().requests() {
+        let is_member = head.is_some_and(|head| {
+            (request.session, request.seq) == (head.session, head.seq)
+                || head.kind == RequestKind::Admin && request.session == SessionId::NONE
+        });
+        if !is_member {
+            calls += 1;
+            head = Some(request);
+        }
+    }
+    bundle.len() + BUNDLE_COST + calls * CALL_COST
 }
 
 impl Shares {

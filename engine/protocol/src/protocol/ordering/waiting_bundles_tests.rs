@@ -134,8 +134,20 @@ fn a_batch_of_appends_costs_as_much_as_one_call() {
         ..member
     };
     let beyond_bytes = |bundle: Bundle| cost_of(&bundle) - bundle.len();
-    let batch = bare_bundle(BOB, [head].into_iter().chain([member; 1000]));
-    assert_eq!(beyond_bytes(batch), beyond_bytes(bundle(BOB, 0, 1, 64)));
+    let named = (1..=1000).map(|seq| Request {
+        seq: Seq(seq),
+        ..member
+    });
+    let keyed = Request {
+        kind: RequestKind::Operation,
+        ..head
+    };
+    for batch in [
+        bare_bundle(BOB, [head].into_iter().chain(named)),
+        bare_bundle(BOB, [head].into_iter().chain([keyed; 1000])),
+    ] {
+        assert_eq!(beyond_bytes(batch), beyond_bytes(bundle(BOB, 0, 1, 64)));
+    }
     assert!(beyond_bytes(bundle(BOB, 0, 1000, 64)) > 256_000);
 }
 
