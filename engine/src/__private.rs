@@ -448,11 +448,20 @@ pub mod retention {
 pub mod quotas {
     pub use crate::client::appending::append_or_quota;
     pub use crate::client::quota::{call_cluster, check_quota_first};
+    pub use crate::client::quota_watch::QuotaWatch;
     pub use crate::execution::cluster_request::{
         ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit,
     };
     pub use crate::execution::usage::ClientUsage;
     pub use crate::node::observe::usage::{usage_in_words, usage_lines};
+
+    /// Whether this executor would refuse the client's next operation because of its quota.
+    pub fn is_full<S: crate::StateMachine>(
+        executor: &crate::execution::executor::Executor<S>,
+        client: crate::types::ClientId,
+    ) -> bool {
+        executor.quota_room(client) == Some(0)
+    }
 
     /// Whether the leader has lately slowed this client, because too many of its requests appended nothing.
     pub fn is_throttled(client: &crate::Client) -> bool {

@@ -40,12 +40,17 @@ pub fn mark_if(name: &'static str, changes_outcome: impl FnOnce() -> bool) {
     }
 }
 
-/// Runs `work`, and counts the marks that it reports on this thread.
+/// Runs `work`, and counts the marks that it reports on this thread. An enclosing recording counts them, too.
 pub fn record_marks<T>(work: impl FnOnce() -> T) -> (T, Marks) {
     let outer = RECORDING.replace(Some(Marks::default()));
-    assert!(outer.is_none(), "recordings do not nest");
     let result = work();
     let marks = RECORDING.take().expect("the recording has begun");
+    RECORDING.set(outer.map(|Marks(mut outer)| {
+        for (name, times) in &marks.0 {
+            *outer.entry(name).or_default() += times;
+        }
+        Marks(outer)
+    }));
     (result, marks)
 }
 
@@ -58,7 +63,7 @@ mod tests {
         mark("before");
         mark_if("before", || unreachable!("nobody records"));
         let ((), marks) = record_marks(|| {
-            mark("twice");
+            assert_eq!(record_marks(|| mark("twice")).1.times("twice"), 1);
             mark_if("twice", || true);
             mark_if("never", || false);
         });

@@ -55,7 +55,7 @@ mod pipelines;
 mod pool;
 pub(crate) mod producer;
 pub(crate) mod quota;
-mod quota_watch;
+pub(crate) mod quota_watch;
 mod read_ahead;
 mod reads;
 mod repeats;

@@ -266,7 +266,7 @@ impl Pipeline {
     }
 
     /// Ends the pipeline because f+1 learners have reported a full quota. No batch gets another try.
-    pub(super) fn on_quota_full(&mut self) {
+    pub fn on_quota_full(&mut self) {
         self.refusal.get_or_insert(Refusal::Quota);
         self.due = Some(Time(0));
     }

@@ -27,13 +27,14 @@ pub(super) struct QuotaReports {
 }
 
 /// A caller that wants to know whether the quota is full.
+#[derive(Debug)]
 pub(super) struct QuotaQuestion {
     pub answer: oneshot::Sender<bool>,
     pub _permit: OwnedSemaphorePermit,
 }
 
-#[derive(Default)]
-pub(super) struct QuotaWatch {
+#[derive(Debug, Default)]
+pub struct QuotaWatch {
     reports: Arc<QuotaReports>,
     /// The callers of the read in flight.
     asking: Option<Vec<QuotaQuestion>>,
@@ -47,7 +48,7 @@ pub(super) struct QuotaWatch {
     asked_at: Time,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Full,
     HasRoom,
@@ -58,14 +59,14 @@ impl QuotaWatch {
     /// The token of its reads. Those of other reads count from 0.
     pub const TOKEN: u64 = u64::MAX;
 
-    pub fn new(reports: Arc<QuotaReports>) -> QuotaWatch {
+    pub(super) fn new(reports: Arc<QuotaReports>) -> QuotaWatch {
         QuotaWatch {
             reports,
             ..QuotaWatch::default()
         }
     }
 
-    pub fn ask(&mut self, question: QuotaQuestion) {
+    pub(super) fn ask(&mut self, question: QuotaQuestion) {
         self.waiting.push(question);
     }
 

@@ -11,6 +11,7 @@ mod last_reads;
 mod numbers;
 mod processes;
 pub(crate) mod producing;
+mod quota;
 mod reading;
 mod recording;
 pub(crate) mod retaining;
@@ -65,6 +66,8 @@ pub struct SimClient {
     pub gone: bool,
     /// Whether the admin has asked to revoke it. Then its calls may never end.
     pub revoked: bool,
+    /// Whether the admin has ever given it a quota.
+    has_quota: bool,
     /// The number of its present links. Messages on earlier ones are lost.
     pub link: u32,
     /// A node to which it has no link.
@@ -253,6 +256,7 @@ impl SimClient {
             identity,
             gone: false,
             revoked: false,
+            has_quota: false,
             link: 0,
             unreached: None,
             orders_questions: true,
@@ -290,6 +294,7 @@ impl SimClient {
                 ends: Vec::new(),
                 answers: Vec::new(),
                 produced: Vec::new(),
+                quota: None,
                 floors: BTreeMap::new(),
                 old_numbers: load.mix.old.has_clients().then(OldNumbers::default),
                 hook,
@@ -411,6 +416,7 @@ impl SimClient {
         self.follow_impatience(now);
         self.follow_visit(now, up.minus(self.unreached.into_iter().collect()));
         self.set_unreached(self.unreached, now);
+        self.watch_quota(now);
         self.close_lapsed();
         while self.sessions.len() < self.load.sessions {
             let counter = self.own_counter(self.sessions.len());
@@ -481,6 +487,7 @@ impl SimClient {
             work,
             producing.and_then(Producing::deadline),
             self.scheduled.deadline(),
+            self.quota_deadline(),
             self.core.deadline(),
         ]
         .into_iter()
@@ -639,7 +646,7 @@ impl SimClient {
     /// The core has ended a call, or a request of an admin.
     fn note_end(&mut self, handle: SessionHandle, token: u64, end: &call_history::End) {
         let has_failed = !matches!(end, call_history::End::Committed { .. });
-        let appends = self.load.mix.store_per_mille > 0 && !self.is_byzantine();
+        let appends = self.load.mix.store_per_mille > 0 && !self.is_byzantine() || self.has_quota;
         if let Some(session) = self.sessions.get_mut(&handle) {
             session.newest.take_if(|newest| *newest == token);
             session.is_spent |= has_failed && appends;

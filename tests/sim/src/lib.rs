@@ -82,6 +82,10 @@ pub mod __private {
     use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
+    pub mod waste {
+        pub use crate::world::rogue::send;
+        pub use crate::world::waste::*;
+    }
     pub mod judge {
         pub use crate::judge::*;
     }

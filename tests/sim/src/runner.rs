@@ -29,6 +29,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use serde::Serialize;
+use twostep_engine::__private::record_marks;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
 pub use self::many_seeds::run_seeds;
@@ -289,8 +290,27 @@ type Recovery = u64;
 
 type OnStep<'a> = &'a mut dyn FnMut(&mut World<'_>) -> io::Result<()>;
 
-/// A failed assertion of the engine is a violation of its seed, and the other seeds go on.
+/// The marks of the gate, and their names as situations.
+const GATE_MARKS: [(&str, &str); 3] = [
+    ("gate.headroom_used_up", "headroom used up"),
+    ("gate.ordered_after_lookup", "bundle ordered after a lookup"),
+    ("gate.retry_not_timed", "wasteful retry not timed"),
+];
+
+/// No message shows what the gate does, so a world with small allowances counts its marks.
 fn run_guarded(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
+    if world.resources.allowances.is_none() {
+        return run_caught(world, seed, on_step);
+    }
+    let (result, marks) = record_marks(|| run_caught(world, seed, on_step));
+    for (mark, situation) in GATE_MARKS {
+        world.reached.note_times(situation, marks.times(mark));
+    }
+    result
+}
+
+/// A failed assertion of the engine is a violation of its seed, and the other seeds go on.
+fn run_caught(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
     catch_unwind(AssertUnwindSafe(|| run_phases(world, seed, on_step))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

@@ -59,6 +59,7 @@ mod standstill;
 mod states;
 mod steadiness;
 mod traffic;
+pub(crate) mod waste;
 mod watch;
 mod watching;
 mod wrong_program;
@@ -70,6 +71,7 @@ use std::time::Duration;
 use twostep_engine::__private::order::KeyLimits;
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
 use twostep_engine::configuration::Configuration;
+use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::machine::{Asker, Event};
 use twostep_engine::message::wire::Bounds;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
@@ -157,6 +159,8 @@ pub struct World<'f> {
     /// Only a day has them. Each message has the runs of its sender and its receiver.
     connections: Option<Connections<((u32, u32), ScheduledEvent)>>,
     traffic: Traffic,
+    /// All decrees, once a test has asked for them.
+    kept_order: Option<Vec<ExecutedDecree>>,
     execution_random: Random,
     snapshot_random: Random,
     /// For the messages about the order between nodes. Only a world with an operator carries them.
@@ -347,6 +351,7 @@ impl<'f> World<'f> {
             network: Network::new(scenario.links, Random::fork(seed, "network")),
             connections: day.as_ref().map(|day| Connections::new(day.link_rate)),
             traffic: Traffic::default(),
+            kept_order: None,
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
             order_random: has_operator.then(|| Random::fork(seed, "about the order")),

@@ -49,6 +49,7 @@
 //! | `learner-delayer` | proposer | keeps all correct learners but one behind | a retry waits until n_l − f learners have it (4) |
 //! | `probe-jammer` | proposer | fills the links of the others when it expects their probes | the best of eight probes at varying times counts (4) |
 //! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
+//! | `replaying-censor` | proposer | orders the old bundles of one client, and none of its new ones | proposers time one retry of that client (gate.md) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
@@ -73,6 +74,7 @@ mod pacing;
 pub mod padding;
 pub mod rejoining;
 mod reordering;
+mod replaying;
 pub mod replica;
 pub mod sharding;
 mod skipping;
@@ -105,6 +107,7 @@ use self::pacing::PaceLiar;
 use self::padding::TagPadder;
 use self::rejoining::{BirthForger, PromiseLiar};
 use self::reordering::Reorderer;
+use self::replaying::ReplayingCensor;
 use self::replica::Context;
 use self::sharding::{ShardForger, ShardLiar};
 use self::skipping::BatchSkipper;
@@ -204,6 +207,7 @@ const DIRECTED: &[Entry] = &[
     entry("learner-delayer", proposer, make::<LearnerDelayer>),
     entry("probe-jammer", proposer, make::<ProbeJammer>),
     entry("throttler", proposer, make::<Throttler>),
+    entry("replaying-censor", proposer, make::<ReplayingCensor>),
 ];
 
 /// These need a world that suits them, so only the mixed draw has them.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::__private::quotas::ClusterRequest;
 use twostep_engine::configuration::{Configuration, Successor};
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange};
 use twostep_engine::message::{Birth, Checkpoint, Ending};
@@ -58,6 +59,9 @@ impl EndingChecker {
             (Ok(AdminRequest::Change(signed)), _) => self.change(decree, signed.numbered, now),
             (Ok(AdminRequest::Ready), Some(plan)) => plan.absent.retain(|one| *one != client),
             _ => {}
+        }
+        if let Some(ClusterRequest::Change { change, .. }) = ClusterRequest::parse(request) {
+            self.number = self.number.max(change.number);
         }
         let Some(plan) = &mut self.plan else { return };
         barred.retain(|client| !plan.new.contains(client));

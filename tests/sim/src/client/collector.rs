@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use twostep_engine::__private::producers::{ProducerAnswer, Refusal};
+use twostep_engine::__private::quotas::QuotaWatch;
 use twostep_engine::client::{
     CallOutcome, ClientEffects, OpenError, ReadOutcome, SessionHandle, call_history,
 };
@@ -27,6 +29,8 @@ pub(super) struct Collector {
     pub answers: Vec<(u64, Option<Answer>)>,
     /// The outcomes for named producers, with their tokens.
     pub produced: Vec<(u64, Outcome)>,
+    /// None unless the client asks about its quota.
+    pub quota: Option<QuotaWatch>,
     /// The least decree of each read, for gullible clients.
     pub floors: BTreeMap<u64, Decree>,
     /// None unless it counts its reads from 1.
@@ -90,7 +94,13 @@ impl ClientEffects for Collector {
 
     fn done(&mut self, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
         if token >= FIRST_TOKEN {
-            return self.produced.push((token, Outcome::of_call(outcome)));
+            let outcome = Outcome::of_call(outcome);
+            if let Some(watch) = &mut self.quota
+                && outcome.answer() == Some(ProducerAnswer::Refused(Refusal::Quota))
+            {
+                watch.on_refused();
+            }
+            return self.produced.push((token, outcome));
         }
         let end = match outcome {
             CallOutcome::Committed { decree, reply } => call_history::End::Committed {
@@ -105,6 +115,9 @@ impl ClientEffects for Collector {
     }
 
     fn answered(&mut self, token: u64, outcome: ReadOutcome<'_>) {
+        if let Some(watch) = self.quota.as_mut().filter(|_| token == QuotaWatch::TOKEN) {
+            return watch.on_answer(outcome);
+        }
         let answer = match outcome {
             ReadOutcome::Answered { decree, reply } => Some((decree, reply.map(<[u8]>::to_vec))),
             ReadOutcome::Unanswered => None,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twostep_engine::__private::quotas::QuotaWatch;
 use twostep_engine::client::call_history;
 use twostep_engine::types::Time;
 
@@ -119,6 +120,9 @@ impl SimClient {
             self.store.unsettled.extend(session.appends);
         }
         self.reads.clear();
+        if let Some(watch) = &mut self.fx.quota {
+            *watch = QuotaWatch::default();
+        }
         self.retention.open = None;
         self.fx.answers.clear();
         for (token, call) in std::mem::take(&mut self.calls) {

@@ -41,8 +41,16 @@ pub(crate) struct ScheduledCalls {
     open: BTreeMap<u64, ScheduledCall>,
     /// The calls that did not succeed, with their ends.
     pub failed: Vec<(ScheduledCall, End)>,
+    /// When the newest call began that has appended something.
+    pub appended_since: Time,
     pub bulk: Option<Bulk>,
     needs_turn: bool,
+}
+
+impl ScheduledCall {
+    pub fn is_repeat(&self) -> bool {
+        matches!(self.request, Request::Append { is_repeat, .. } if is_repeat)
+    }
 }
 
 impl ScheduledCalls {
@@ -84,6 +92,8 @@ impl ScheduledCalls {
         };
         if !has_succeeded {
             self.failed.push((call, end.clone()));
+        } else if !is_commit && !call.is_repeat() {
+            self.appended_since = self.appended_since.max(call.since);
         }
         is_commit
     }

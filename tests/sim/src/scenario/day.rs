@@ -5,10 +5,13 @@
 //! |---|---|
 //! | 0 to 3 | an organisation, with light producers and named consumers |
 //! | 0 | also imports in bulk, and is the admin |
+//! | 2 | may have a quota that its light appends fill again and again |
 //! | 4 | is read-only, and has named consumers |
 
 use std::time::Duration;
 
+use twostep_engine::__private::Rule;
+use twostep_engine::__private::order::Allowances;
 use twostep_engine::client::ClientTuning;
 use twostep_engine::configuration::{Limits, PROTOCOL_VERSION, Tuning};
 use twostep_engine::quorum::FaultModel;
@@ -22,6 +25,7 @@ use crate::topology::Topology;
 
 pub(crate) const ORGANISATIONS: usize = 4;
 pub(crate) const IMPORTER: usize = 0;
+pub(crate) const LIMITED: usize = 2;
 pub(crate) const READER: usize = ORGANISATIONS;
 
 /// The first version with an agreed retention and named producers.
@@ -31,6 +35,10 @@ const MBIT: u64 = 125_000;
 /// More would only cost the simulator time. Bytes per second.
 const IMPORT_RATE_MAX: u64 = 250_000;
 const BURST_OPERATIONS_MAX: u64 = 12_000;
+/// What the real rate of control requests has for each of the 1,000 commits of a second. Bytes.
+const COMMIT_BYTES: u64 = 1048;
+/// The sessions that a client opens and closes in a second cost less than this many commits.
+const SESSION_COMMITS: u64 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Day {
@@ -44,6 +52,8 @@ pub struct Day {
     pub import_rate: u64,
     pub operation_bytes_max: usize,
     pub burst: Burst,
+    /// The quota of client 2.
+    pub quota_bytes: Option<u64>,
     /// For how long nothing happens but the load, before the first event.
     pub calm: Duration,
     pub events: Vec<DayEvent>,
@@ -61,6 +71,8 @@ pub enum DayEvent {
     Burst,
     /// The importer sends its newest appends again, with their keys.
     RepeatedImport,
+    /// The admin lowers the importer's quota until it is full, and raises it once the retention has made room.
+    LoweredQuota,
     /// One node is down for this long.
     Outage(Duration),
     RollingRestart,
@@ -91,8 +103,11 @@ pub(super) fn draw(seed: u64) -> (Scenario, Resources, Day) {
         let rate = *random.pick(rates) * MBIT;
         (random.between(5_000_000, 15_000_000), rate)
     };
-    let day = Day::draw(link_rate, is_crowded, random);
+    let mut day = Day::draw(link_rate, is_crowded, random);
+    let mut waste = Random::fork(seed, "allowances of the day");
     let resources = Resources {
+        allowances: waste.chance(700).then(|| day.draw_allowances(&mut waste)),
+        has_quotas: false,
         disk_bytes: Some(if is_crowded {
             random.between(24, 28) << 20
         } else {
@@ -136,6 +151,9 @@ pub(super) fn draw(seed: u64) -> (Scenario, Resources, Day) {
         archives: true,
         ..unit
     };
+    if Rule::Quotas.holds_in(scenario.version) {
+        day.draw_quotas(&mut Random::fork(seed, "quotas of the day"));
+    }
     (scenario, resources, day)
 }
 
@@ -161,6 +179,31 @@ fn draw_limits(is_crowded: bool, random: &mut Random) -> Limits {
 }
 
 impl Day {
+    /// As with the real numbers, a burst holds two large operations, and the rate of control requests just
+    /// covers the commits. The repeated import is several bursts long, and faster than its rate.
+    fn draw_allowances(&self, random: &mut Random) -> Allowances {
+        let largest = self.operation_bytes_max as u64;
+        let commits = self.read_only_consumers.max(self.consumers + 1) as u64;
+        Allowances {
+            burst_bytes: 2 * largest,
+            writer_bytes: random.between(largest / 4, largest),
+            control_bytes_per_s: (commits + SESSION_COMMITS) * COMMIT_BYTES,
+            refused_bytes_per_s: self.import_rate / random.between(3, 5),
+            ..Allowances::default()
+        }
+    }
+
+    /// Light appends have about 1,000 bytes per second.
+    fn draw_quotas(&mut self, random: &mut Random) {
+        self.quota_bytes = random
+            .chance(700)
+            .then(|| self.retention_s * random.between(200, 800));
+        if random.chance(500) {
+            let place = random.count(0, self.events.len());
+            self.events.insert(place, DayEvent::LoweredQuota);
+        }
+    }
+
     fn draw(link_rate: u64, is_crowded: bool, random: &mut Random) -> Day {
         // The leader sends each body to three nodes.
         let capacity = link_rate / 3;
@@ -206,6 +249,7 @@ impl Day {
                 operations: count((burst_bytes / operation_bytes).min(BURST_OPERATIONS_MAX)),
                 operation_bytes: count(operation_bytes),
             },
+            quota_bytes: None,
             calm: Duration::from_secs(if is_crowded { 40 } else { 3 }),
             events: random.draw(&mut drawn, usize::MAX),
         }

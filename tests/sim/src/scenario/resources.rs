@@ -1,19 +1,30 @@
 //! What the machines of a world have, and what their work costs. [`Scenario`] is a released type, so
 //! these draws travel beside it.
 
+use std::time::Duration;
+
+use twostep_engine::__private::order::Allowances;
+
 use super::Scenario;
 use crate::random::Random;
 
 /// Of the mixed seeds.
 const SMALL_DISKS_PER_MILLE: u64 = 100;
 const COSTLY_SIGNATURES_PER_MILLE: u64 = 150;
+/// They only matter in the seeds that agree on a retention.
+const SMALL_ALLOWANCES_PER_MILLE: u64 = 600;
+const QUOTAS_PER_MILLE: u64 = 500;
 
-/// By default, disks are ample and signatures are free. Allowances and quotas belong here, too.
+/// By default, disks are ample, signatures are free, the gate has its real allowances, and nobody has a quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     /// The capacity of each node's disk.
     pub disk_bytes: Option<u64>,
     pub signatures: Option<SignatureCosts>,
+    /// Those of all correct nodes.
+    pub allowances: Option<Allowances>,
+    /// Whether the admin of a mixed world gives a client small quotas.
+    pub has_quotas: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +40,12 @@ impl Resources {
         let mut disks = Random::fork(seed, "mix disk sizes");
         let mut costs = Random::fork(seed, "signature costs");
         let check_ns = scenario.links.delay_max_ns / costs.pick(&[128, 512]);
+        let mut waste = Random::fork(seed, "mix allowances");
         Resources {
+            allowances: waste
+                .chance(SMALL_ALLOWANCES_PER_MILLE)
+                .then(|| small_allowances(scenario.tuning.t0, &mut waste)),
+            has_quotas: Random::fork(seed, "mix quotas").chance(QUOTAS_PER_MILLE),
             disk_bytes: disks
                 .chance(SMALL_DISKS_PER_MILLE)
                 .then(|| disks.between(128, 512) << 20),
@@ -37,6 +53,22 @@ impl Resources {
                 .chance(COSTLY_SIGNATURES_PER_MILLE)
                 .then(|| SignatureCosts::with_check_of(check_ns)),
         }
+    }
+}
+
+/// A few bundles use up a burst. The rates follow T0, as the pace of the clients does.
+fn small_allowances(t0: Duration, random: &mut Random) -> Allowances {
+    let burst_bytes = *random.pick(&[2, 4, 8, 16]) << 10;
+    let per_t0 = |bytes: u64| {
+        u64::try_from(u128::from(bytes) * 1_000_000_000 / t0.as_nanos()).expect("T0 is not tiny")
+    };
+    Allowances {
+        burst_bytes,
+        writer_bytes: burst_bytes * random.pick(&[1, 4]),
+        control_bytes_per_s: per_t0(*random.pick(&[1024, 4096])),
+        refused_bytes_per_s: per_t0(*random.pick(&[256, 1024])),
+        // It must still cover the empty decrees that the leader paces.
+        replayed_bytes_per_s: per_t0(64).max(Allowances::default().replayed_bytes_per_s),
     }
 }
 

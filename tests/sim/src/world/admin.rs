@@ -150,6 +150,9 @@ impl World<'_> {
         self.retried.ordered(batch);
         self.traffic.on_ordered(batch.body().len());
         let execution = self.witness(decree, batch);
+        if let Some(kept) = &mut self.kept_order {
+            kept.push(execution.decree.clone());
+        }
         let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
         self.history
             .follow(&execution, &mut |client, request, barred| {
@@ -285,16 +288,25 @@ impl World<'_> {
             self.admin.held = Some(change);
             return;
         }
-        let changes = self.nodes.0.iter().map(|host| host.changes);
-        let number = changes.fold(self.statements.endings.number, u64::max) + 1;
+        let number = self.next_change_number();
         let numbered = NumberedChange { number, change };
         let signature = numbered.sign(&self.configuration.shared_scope(), &client_identity(0));
         let request = AdminRequest::Change(SignedChange {
             numbered,
             signatures: vec![signature],
         });
-        self.admin.sent = Some(request.to_bytes());
-        self.clients[0].administer(request.to_bytes());
+        self.send_as_admin(request.to_bytes());
+    }
+
+    pub(super) fn next_change_number(&self) -> u64 {
+        let changes = self.nodes.0.iter().map(|host| host.changes);
+        changes.fold(self.statements.endings.number, u64::max) + 1
+    }
+
+    /// The admin repeats the request until it is ordered.
+    pub(super) fn send_as_admin(&mut self, request: Vec<u8>) {
+        self.admin.sent = Some(request.clone());
+        self.clients[0].administer(request);
         self.schedule_turn(0, self.now);
     }
 }

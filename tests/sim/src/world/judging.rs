@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use twostep_engine::__private::host::NodeExecutor;
+use twostep_engine::__private::quotas;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::null::Null;
 use twostep_engine::message::Outcome;
 use twostep_engine::message::batch::Batch;
-use twostep_engine::types::Decree;
+use twostep_engine::types::{ClientId, Decree};
 
 use super::World;
 use super::external::Application;
@@ -35,6 +36,13 @@ pub(super) struct Judging {
     streams: BTreeMap<&'static str, Vec<Stream>>,
     /// The result of the last judgement.
     pub tally: Tally,
+}
+
+impl Judging {
+    pub fn is_quota_full(&self, client: ClientId) -> bool {
+        let witness = self.witness.as_ref();
+        witness.is_some_and(|witness| quotas::is_full(witness, client))
+    }
 }
 
 impl World<'_> {

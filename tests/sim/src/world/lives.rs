@@ -165,6 +165,12 @@ impl World<'_> {
                 self.with_key_limits(Executor::new(first, Box::new(store)))
             }
         };
+        // A liar orders what it likes, so it keeps the real allowances.
+        if let Some(allowances) = self.resources.allowances
+            && !self.byzantine.contains(node)
+        {
+            twostep_engine::__private::order::limit_waste(&mut executor, allowances);
+        }
         // The start looks at a state machine alone.
         let mut machine = std::mem::replace(executor.machine_mut(), Box::new(Null));
         let checked = start.check(&mut *machine)?;

@@ -26,22 +26,7 @@ pub struct Rogue {
 impl Rogue {
     /// None if the cluster does not open a session for it.
     pub fn open(world: &mut World<'_>) -> Result<Option<Rogue>, Violation> {
-        let open = Request {
-            kind: RequestKind::Open,
-            session: SessionId::opening(world.decrees()),
-            seq: Seq(world.now.0),
-            operation: &[],
-        };
-        let question = Question::Retried(submit(world, &[open], world.configuration.nodes(), true));
-        let (until, pause) = (world.now + world.progress_bound(), world.scenario.tuning.t0);
-        while world.now < until {
-            world.run(pause, |_| false)?;
-            if let Some(session) = opened(world, &question) {
-                world.run(pause, |_| false)?;
-                return Ok(Some(Rogue { session, seq: 0 }));
-            }
-        }
-        Ok(None)
+        Ok(open_session(world, 0)?.map(|session| Rogue { session, seq: 0 }))
     }
 
     /// Sends a bundle of `count` new requests with this many bytes each.
@@ -98,22 +83,53 @@ impl Rogue {
     }
 }
 
-fn opened(world: &World<'_>, question: &Question) -> Option<SessionId> {
+/// Opens a session in the name of the client at `place`.
+pub(super) fn open_session(
+    world: &mut World<'_>,
+    place: usize,
+) -> Result<Option<SessionId>, Violation> {
+    let open = Request {
+        kind: RequestKind::Open,
+        session: SessionId::opening(world.decrees()),
+        seq: Seq(world.now.0),
+        operation: &[],
+    };
+    let bundle = sign(world, place, &[open]);
+    send(world, place, &bundle, world.configuration.nodes(), true);
+    let (until, pause) = (world.now + world.progress_bound(), world.scenario.tuning.t0);
+    while world.now < until {
+        world.run(pause, |_| false)?;
+        let opened = look_up(world, bundle.clone(), |outcome| match outcome {
+            Outcome::Opened(session) => Some(session),
+            _ => None,
+        });
+        if opened.is_some() {
+            world.run(pause, |_| false)?;
+            return Ok(opened);
+        }
+    }
+    Ok(None)
+}
+
+/// Reads what a correct learner answers to the first request of a bundle.
+pub(super) fn look_up<T>(
+    world: &World<'_>,
+    bundle: Bundle,
+    read: impl FnOnce(Outcome<'_>) -> Option<T>,
+) -> Option<T> {
     let learner = world.correct_learners().iter().next()?;
     world.with_executor(learner, |executor| {
-        let Input::Found(replies) = executor.answer(question)? else {
+        let Input::Found(replies) = executor.answer(&Question::Retried(bundle))? else {
             return None;
         };
         let (_, entries) = replies.groups().next()?;
-        match entries.iter().flatten().next()?.outcome {
-            Outcome::Opened(session) => Some(session),
-            _ => None,
-        }
+        read(entries.iter().flatten().next()?.outcome)
     })?
 }
 
-fn submit(world: &mut World<'_>, requests: &[Request<'_>], to: NodeSet, retry: bool) -> Bundle {
-    let (identity, cluster) = (client_identity(0), &world.configuration);
+/// The checkers know the bundle afterwards.
+pub(super) fn sign(world: &mut World<'_>, place: usize, requests: &[Request<'_>]) -> Bundle {
+    let (identity, cluster) = (client_identity(place), &world.configuration);
     let mut writer = BundleWriter::new(identity.public().client_id());
     assert!(
         requests.iter().all(|request| writer.push(request)),
@@ -122,9 +138,19 @@ fn submit(world: &mut World<'_>, requests: &[Request<'_>], to: NodeSet, retry: b
     let bundle = writer.finish_signed_in(cluster.model(), &cluster.scope(), &identity, &[]);
     let parsed = Bundle::parse(world.pool.copy(bundle), &cluster.scope(), cluster.limits());
     world.allow(bundle);
+    parsed.expect("a bundle within the limits")
+}
+
+/// Sends a bundle over the links of the client at `place`.
+pub fn send(world: &mut World<'_>, place: usize, bundle: &Bundle, to: NodeSet, retry: bool) {
+    let bundle = bundle.bytes();
     let message = ClientMessage::new(to, &Message::Submit { retry, bundle }, &world.pool);
     for node in to.iter().map(End::Node) {
-        world.send(End::Client(0), node, &message.bytes, ClientPart::All);
+        world.send(End::Client(place), node, &message.bytes, ClientPart::All);
     }
-    parsed.expect("a bundle within the limits")
+}
+
+fn submit(world: &mut World<'_>, requests: &[Request<'_>], to: NodeSet, retry: bool) {
+    let bundle = sign(world, 0, requests);
+    send(world, 0, &bundle, to, retry);
 }

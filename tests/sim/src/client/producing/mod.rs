@@ -99,12 +99,22 @@ impl Producing {
 
     pub fn turn(&mut self, core: &mut ClientCore, fx: &mut dyn ClientEffects, now: Time) {
         self.gateway.turn(core, fx, now);
+        if let Some(streamer) = &mut self.streamer {
+            streamer.settle(&mut self.records, now);
+        }
         if let Some(mut fenced) = self.streamer.take_if(|one| one.has_ended()) {
             fenced.pipeline.close(core);
             self.user.lacks_stream = self.user.opened_stream.is_none();
         }
         if let Some(streamer) = &mut self.streamer {
             streamer.pipeline.turn(core, now);
+        }
+    }
+
+    /// As in a real client, an idle pipeline may wait until room returns.
+    pub fn on_quota_full(&mut self) {
+        if let Some(streamer) = self.streamer.as_mut().filter(|one| one.unsettled() > 0) {
+            streamer.pipeline.on_quota_full();
         }
     }
 

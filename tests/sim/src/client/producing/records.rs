@@ -178,6 +178,7 @@ impl Records {
             Refusal::Taken { next } => self.set_verdict(index, Verdict::Taken, Some(next)),
             Refusal::Reused { next } => self.set_verdict(index, Verdict::Reused, Some(next)),
             Refusal::Forbidden => self.reached.note(FORBIDDEN),
+            Refusal::Quota => self.reached.note("named append ended at the quota"),
             _ => panic!("{} got {refusal:?}", self.appends[index].name),
         }
     }

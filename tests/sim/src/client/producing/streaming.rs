@@ -91,9 +91,17 @@ impl Streamer {
             }
             _ => {}
         }
+        self.settle(records, now);
+    }
+
+    /// Records the fates that have become final.
+    pub fn settle(&mut self, records: &mut Records, now: Time) {
         let refusal = self.pipeline.refusal();
         assert!(
-            matches!(refusal, None | Some(Refusal::Fenced | Refusal::Forbidden)),
+            matches!(
+                refusal,
+                None | Some(Refusal::Fenced | Refusal::Forbidden | Refusal::Quota)
+            ),
             "the only writer of a generation gave up with {refusal:?}"
         );
         while let Some(Settled { count, fate }) = self.pipeline.take_settled() {

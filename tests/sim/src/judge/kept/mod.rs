@@ -5,12 +5,14 @@
 //! far expiry *may* have come, since a cluster may always keep more.
 
 mod answers;
+mod quotas;
 mod requests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::answers::Consumer;
+pub(crate) use self::quotas::{Account, Outside, QuotaState};
 pub(crate) use self::requests::{CommitAnswer, ConsumerName, Listed, Report, Request};
 use super::{Breach, Guarantee};
 

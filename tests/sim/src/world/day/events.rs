@@ -7,8 +7,9 @@ use twostep_engine::types::{NodeId, Time};
 
 use super::fairness::{Leaders, TimedBurst};
 use super::{SECOND, TICK, Today, Verdict, WAIT_MAX};
-use crate::client::scheduled::Request;
+use crate::client::scheduled::ScheduledCall;
 use crate::disk::DiskFate;
+use crate::judge::kept::QuotaState;
 use crate::scenario::day::{DayEvent, IMPORTER};
 
 /// How long a process takes to start again.
@@ -27,6 +28,10 @@ impl Today<'_, '_> {
             DayEvent::RepeatedImport => {
                 self.repeat_import()?;
                 "day with a repeated import"
+            }
+            DayEvent::LoweredQuota => {
+                self.lower_quota()?;
+                "day with a lowered quota"
             }
             DayEvent::Outage(lasting) => {
                 self.restart(node, lasting)?;
@@ -141,16 +146,26 @@ impl Today<'_, '_> {
         }
         self.await_that("the repeated import has its answers", |world| {
             let mut calls = world.clients[IMPORTER].scheduled.unanswered();
-            !calls.any(|call| {
-                matches!(
-                    call.request,
-                    Request::Append {
-                        is_repeat: true,
-                        ..
-                    }
-                )
-            })
+            !calls.any(ScheduledCall::is_repeat)
         })
+    }
+
+    /// The import goes on meanwhile, and the cluster refuses most of it.
+    fn lower_quota(&mut self) -> Verdict {
+        let (retention_s, rate) = (self.plan.retention_s, self.plan.import_rate);
+        let ample = 1000 * retention_s * rate;
+        self.set_quota(IMPORTER, ample)?;
+        self.set_quota(IMPORTER, retention_s * rate / 4)?;
+        self.await_that("the importer's quota is full", |world| {
+            world.quota_state(IMPORTER) == QuotaState::Full
+        })?;
+        let full = self.world.now;
+        self.await_that("the retention lets the import go on", |world| {
+            world.clients[IMPORTER].scheduled.appended_since > full
+        })?;
+        self.pass(SECOND * 2)?;
+        self.set_quota(IMPORTER, ample)?;
+        self.await_service()
     }
 
     fn restart(&mut self, node: NodeId, after: Duration) -> Verdict {

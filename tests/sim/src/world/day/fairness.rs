@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use twostep_engine::client::Rejection;
 use twostep_engine::client::call_history::End;
 use twostep_engine::types::{Decree, NodeId, Regency};
 
@@ -57,6 +58,7 @@ impl Today<'_, '_> {
     }
 
     /// The cluster may slow a repeat down. Its caller then tries again, as all do while disks are full.
+    /// Only a full quota ends an append for good.
     pub(super) fn judge_calls(&mut self) -> Verdict {
         if let Some(fate) = self.world.bulk().failure {
             return self.unfair(format!("a call has failed: the burst ended as {fate:?}"));
@@ -64,7 +66,15 @@ impl Today<'_, '_> {
         let now = self.world.now;
         for client in 0..self.world.scenario.clients.count {
             for (call, end) in std::mem::take(&mut self.world.clients[client].scheduled.failed) {
-                if end != End::Busy || !is_repeat(&call) && call.since > self.excused_until {
+                let is_never = matches!(end, End::Busy | End::Rejected(Rejection::SessionLapsed));
+                if is_never
+                    && matches!(call.request, Request::Append { .. })
+                    && self.world.may_have_been_full(client, call.since)
+                {
+                    self.world.reached.note("append ended at the quota");
+                    continue;
+                }
+                if end != End::Busy || !call.is_repeat() && call.since > self.excused_until {
                     let what = name_of(&call);
                     return self.unfair(format!(
                         "a call has failed: {what} of c{client} got {end:?}"
@@ -74,7 +84,7 @@ impl Today<'_, '_> {
                 self.world.schedule_turn(client, now);
             }
             let is_late = |call: &&ScheduledCall| {
-                !is_repeat(call) && call.since.max(self.excused_until) + ANSWER_MAX < now
+                !call.is_repeat() && call.since.max(self.excused_until) + ANSWER_MAX < now
             };
             let calls = &self.world.clients[client].scheduled;
             if let Some(call) = calls.unanswered().find(is_late) {
@@ -152,16 +162,6 @@ impl Today<'_, '_> {
         }
         Ok(())
     }
-}
-
-fn is_repeat(call: &ScheduledCall) -> bool {
-    matches!(
-        call.request,
-        Request::Append {
-            is_repeat: true,
-            ..
-        }
-    )
 }
 
 fn name_of(call: &ScheduledCall) -> &'static str {

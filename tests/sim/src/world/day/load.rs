@@ -20,6 +20,8 @@ use crate::world::World;
 const GROUP_MAX: usize = 48;
 /// How many of its appends the importer can repeat.
 const REPEATED_MAX: usize = 12;
+/// The job waits while this many repeats have no answer, so it leaves sessions for the other appends.
+const OPEN_REPEATS_MAX: usize = 2;
 
 pub(super) struct Load {
     random: Random,
@@ -116,7 +118,9 @@ impl Load {
 
     /// Returns the pause after it.
     fn send_import(&mut self, world: &mut World<'_>, plan: &Day) -> Duration {
-        if self.is_import_paused {
+        let open = world.clients[IMPORTER].scheduled.unanswered();
+        if self.is_import_paused || open.filter(|call| call.is_repeat()).count() >= OPEN_REPEATS_MAX
+        {
             return SECOND / 10;
         }
         let append = self.repeats.pop_front().unwrap_or_else(|| {

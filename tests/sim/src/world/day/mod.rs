@@ -17,19 +17,15 @@ mod slow_consumer;
 use std::time::Duration;
 
 use twostep_engine::__private::retention::Retention;
-use twostep_engine::clients::ClientEntry;
-use twostep_engine::message::admin::Change;
 use twostep_engine::types::Time;
 
 use self::fairness::{Leaders, TimedBurst};
 use self::load::Load;
 use super::World;
 use crate::checkers::{Property, Violation};
-use crate::client::is_trusted;
 use crate::client::producing::bulk::Bulk;
 use crate::random::Random;
-use crate::scenario::day::{Day, DayEvent, IMPORTER, READER};
-use crate::topology::client_identity;
+use crate::scenario::day::{Day, DayEvent, IMPORTER, LIMITED, READER};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// How often the oracles look at the world.
@@ -98,15 +94,13 @@ impl<'f> Today<'_, 'f> {
         })?;
         let retention = Retention::Seconds(self.plan.retention_s);
         self.world.set_retention(retention, CONSUMER_HOLD_BYTES);
-        let reader = ClientEntry {
-            trusted: is_trusted(READER),
-            read_only: true,
-            ..ClientEntry::new(client_identity(READER).public())
-        };
-        self.world.send_change(Change::SetClient(Box::new(reader)));
+        self.world.make_read_only(READER);
         self.await_that("the admin's changes are ordered", |world| {
             !world.changes() && world.retaining.ledger.setting().is_some()
         })?;
+        if let Some(bytes) = self.plan.quota_bytes {
+            self.set_quota(LIMITED, bytes)?;
+        }
         self.pass(SECOND)?;
         if self.plan.events.contains(&DayEvent::Burst) {
             self.alone = self.time_burst()?;
@@ -129,6 +123,11 @@ impl<'f> Today<'_, 'f> {
                 && world.answered <= world.decrees()
                 && learners.all(|node| world.executed_by(node) == world.decrees())
         })
+    }
+
+    fn set_quota(&mut self, client: usize, bytes: u64) -> Verdict {
+        self.world.set_quota(client, Some(bytes));
+        self.await_that("the quota is ordered", |world| !world.changes())
     }
 
     fn pass(&mut self, lasting: Duration) -> Verdict {

@@ -3,11 +3,13 @@
 //! | file | job |
 //! |---|---|
 //! | `users.rs` | admins, forgers, named consumers and a read-only client that appends |
+//! | `quotas.rs` | an admin who sets quotas, and their oracles |
 //! | `steps.rs` | an operator who sets wrong options and clocks |
 //! | `recording.rs` | tells the judge each decree and each answer |
 //! | `deletions.rs` | tells the judge each deletion, and asks it what must remain |
 
 mod deletions;
+mod quotas;
 mod recording;
 mod steps;
 mod users;
@@ -18,6 +20,7 @@ use twostep_engine::__private::retention::RetentionRequest;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::types::NodeId;
 
+use self::quotas::Quotas;
 use self::steps::Step;
 use crate::client::retaining::RetentionReply;
 use crate::judge::kept::{Ledger, OwnLimits};
@@ -33,6 +36,7 @@ const CONSUMERS_PER_MILLE: u64 = 50;
 
 pub(super) struct Retaining {
     pub ledger: Ledger,
+    quotas: Quotas,
     random: Random,
     /// Whether the admin sets a retention, once the cluster has protocol version 4.
     is_agreed: bool,
@@ -60,6 +64,7 @@ impl Retaining {
     pub fn plain(seed: u64) -> Retaining {
         Retaining {
             ledger: Ledger::default(),
+            quotas: Quotas::new(seed),
             random: Random::fork(seed, "agreed retention"),
             is_agreed: false,
             has_consumers: false,

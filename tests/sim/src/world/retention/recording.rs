@@ -67,7 +67,8 @@ impl World<'_> {
             note_situation(request, &mut self.reached);
         }
         let added = self.retaining.ledger.add(&decided);
-        added.map_err(|breach| (Property::Durability, breach.to_string()))
+        added.map_err(|breach| (Property::Durability, breach.to_string()))?;
+        self.judge_quotas(execution)
     }
 
     /// Clients must have got the answers that the judge has seen.

@@ -49,6 +49,7 @@ impl World<'_> {
             return;
         }
         self.draw_refused_appends();
+        self.draw_quota();
         let own = &mut self.retaining;
         if !(own.is_agreed || own.has_consumers)
             || !Rule::AgreedRetention.holds_in(self.configuration.version())
@@ -113,11 +114,7 @@ impl World<'_> {
             return;
         };
         if !self.retaining.is_restricted && !self.changes() {
-            self.send_change(Change::SetClient(Box::new(ClientEntry {
-                trusted: is_trusted(place),
-                read_only: true,
-                ..ClientEntry::new(client_identity(place).public())
-            })));
+            self.make_read_only(place);
         }
         let own = &mut self.retaining;
         if own.is_restricted
@@ -133,6 +130,14 @@ impl World<'_> {
             own.hostile_calls += u64::from(BURST);
             self.ask(place, BURST.into());
         }
+    }
+
+    pub(in crate::world) fn make_read_only(&mut self, place: usize) {
+        self.send_change(Change::SetClient(Box::new(ClientEntry {
+            trusted: is_trusted(place),
+            read_only: true,
+            ..ClientEntry::new(client_identity(place).public())
+        })));
     }
 
     fn draw_change_of_retention(&mut self) -> RetentionRequest {
