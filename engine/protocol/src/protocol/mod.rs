@@ -363,7 +363,8 @@ impl SubProtocols {
                 self.ordering.answer_retry(found, turn);
             }
             Input::Settled { asker, names } if asker == turn.member.me => {
-                if self.on_forwarded_looked_up(names, turn) {
+                if self.regency_change.on_receipt(names) || self.on_forwarded_looked_up(names, turn)
+                {
                     return;
                 }
                 // A node trusts its own session table. Only a proposer asks, so this is not

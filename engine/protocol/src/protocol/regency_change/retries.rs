@@ -24,15 +24,18 @@ use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
-use crate::protocol::regency_change::unordered_retries::Lookup;
+use crate::protocol::regency_change::unordered_retries::{Lookup, UnorderedRetries};
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
-use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Seq, SessionId};
 
 /// A proposer that lacks a retry asks for it after this part of T0.
 const PATIENCE: u32 = 16;
 /// A proposer reminds the leader of this many bundles each T0/4.
 const REMINDERS_MAX: usize = 16;
+/// The first name of a receipt. Names without a session are always settled, and those of forwarded bundles
+/// count from 1.
+const RECEIPT: (SessionId, Seq) = (SessionId::NONE, Seq(0));
 
 /// A retry with requests that the leader does not track, so nothing else would order them.
 pub(crate) struct Untracked {
@@ -257,7 +260,7 @@ impl RegencyChange {
         relayer: NodeId,
         added: Added,
         ordering: &mut Ordering,
-        turn: &Turn<'_>,
+        turn: &mut Turn<'_>,
     ) -> Option<Untracked> {
         let (leads, takes_bundles) = (self.is_leading(), self.takes_bundles());
         let lookup = match relayer == turn.member.me {
@@ -285,6 +288,7 @@ impl RegencyChange {
                 && !is_queued(proposer);
             if leads {
                 suspicion.unordered.add(bundle.clone(), taken, lookup);
+                ask_for_receipt(bundle.view().client, &mut suspicion.unordered, turn);
             }
             is_urgent.then_some(Untracked { bundle, is_urgent })
         } else if added.tracked || turn.is_in_trouble() || is_queued(proposer) {
@@ -305,6 +309,18 @@ impl RegencyChange {
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.unordered.on_looked_up(client);
         }
+    }
+
+    /// Returns whether this answer of the session table is a receipt.
+    pub(crate) fn on_receipt(&mut self, settled: RequestNames<'_>) -> bool {
+        let mut names = settled.iter();
+        let (Some(RECEIPT), Some((_, number))) = (names.next(), names.next()) else {
+            return false;
+        };
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.unordered.on_receipt(settled.client, number.0);
+        }
+        true
     }
 
     /// As leader: orders the waiting requests that were not ordered yet, if there is room.
@@ -357,8 +373,12 @@ impl RegencyChange {
             return;
         }
         if ordering.answers_questions() {
-            for (client, names) in suspicion.waiting.names() {
+            let mut lists = suspicion.waiting.names().peekable();
+            while let Some((client, names)) = lists.next() {
                 look_up(client, names, turn);
+                if lists.peek().is_none_or(|(next, _)| *next != client) {
+                    ask_for_receipt(client, &mut suspicion.unordered, turn);
+                }
             }
         }
         for bundle in suspicion.waiting.bundles_by_age().take(REMINDERS_MAX) {
@@ -494,6 +514,16 @@ pub(in crate::protocol) fn look_up(client: ClientId, names: Vec<u8>, turn: &mut 
     });
 }
 
+/// Call it in the step that has looked up all tracked requests of the client.
+fn ask_for_receipt(client: ClientId, unordered: &mut UnorderedRetries, turn: &mut Turn<'_>) {
+    if let Some(number) = unordered.next_receipt(client) {
+        let mut names = Vec::new();
+        RequestNames::write(RECEIPT.0, RECEIPT.1, &mut names);
+        RequestNames::write(SessionId::NONE, Seq(number), &mut names);
+        look_up(client, names, turn);
+    }
+}
+
 fn leader(regency: Regency, member: &Member) -> NodeSet {
     NodeSet::one(member.configuration.leader(regency))
 }
@@ -545,6 +575,12 @@ mod tests {
                 let settled = if executed { &name[..] } else { &[] };
                 let names = RequestNames::new(id, settled).expect("names");
                 let asker = NodeId(0);
+                leader.step(Input::Settled { asker, names });
+                let mut receipt = Vec::new();
+                for number in [0, from.into()] {
+                    RequestNames::write(SessionId::NONE, Seq(number), &mut receipt);
+                }
+                let names = RequestNames::new(id, &receipt).expect("names");
                 leader.step(Input::Settled { asker, names });
                 leader.step(Input::Tick);
             }

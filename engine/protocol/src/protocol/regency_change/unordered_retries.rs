@@ -12,7 +12,9 @@
 //! ([`super::turn_around`]).
 //!
 //! A retry that only another proposer has sent always waits for the session table. That proposer may
-//! replay old bundles, and they would count against this leader's allowance.
+//! replay old bundles, and they would count against this leader's allowance. An answer names only what is
+//! settled, so it may belong to an earlier question. The leader therefore asks for a numbered *receipt* after
+//! such a lookup. The table answers in order, and if it drops a question, it drops the rest of that step.
 
 use crate::message::batch::Bundle;
 use crate::types::{ClientId, Decree, Digest};
@@ -26,6 +28,8 @@ pub struct UnorderedRetries {
     /// What f+1 learners had acknowledged at the last try. None if something else has changed.
     tried_at: Option<Decree>,
     is_urgent: bool,
+    /// The number of the newest receipt that was asked for.
+    receipts: u64,
 }
 
 #[derive(Debug)]
@@ -36,6 +40,8 @@ struct UnorderedRetry {
     /// What f+1 learners had acknowledged at its first try.
     since: Option<Decree>,
     lookup: Lookup,
+    /// The first receipt that follows its lookup.
+    receipt: u64,
     /// A decree that may settle it.
     awaited: Decree,
 }
@@ -58,17 +64,36 @@ impl UnorderedRetries {
             after,
             since: None,
             lookup,
+            receipt: self.receipts + 1,
             awaited: Decree::NONE,
         });
     }
 
     /// The session table has said which requests of a client are settled.
     pub fn on_looked_up(&mut self, client: ClientId) {
+        self.on_receipt(client, 0);
+    }
+
+    /// The session table has answered the lookups of a client that came before this receipt.
+    pub(super) fn on_receipt(&mut self, client: ClientId, number: u64) {
         let retries = self.retries.iter_mut();
         for retry in retries.filter(|retry| retry.bundle.view().client == client) {
-            retry.lookup = Lookup::Done;
-            self.tried_at = None;
+            if retry.lookup != Lookup::Required || retry.receipt <= number {
+                retry.lookup = Lookup::Done;
+                self.tried_at = None;
+            }
         }
+    }
+
+    /// The number of a new receipt, if a retry of this client needs one.
+    pub(super) fn next_receipt(&mut self, client: ClientId) -> Option<u64> {
+        let mut retries = self.retries.iter();
+        let is_needed = retries
+            .any(|retry| retry.lookup == Lookup::Required && retry.bundle.view().client == client);
+        is_needed.then(|| {
+            self.receipts += 1;
+            self.receipts
+        })
     }
 
     /// The client itself has sent this retry.
@@ -130,6 +155,7 @@ impl UnorderedRetries {
             after: 0,
             since: None,
             lookup: Lookup::Done,
+            receipt: 0,
             awaited,
         });
     }
@@ -167,10 +193,18 @@ mod tests {
         assert_eq!(ready(&mut retries, 3 + DECREES_MAX, 0), []);
         assert_eq!(ready(&mut retries, 4 + DECREES_MAX, 0), [alice]);
         retries.add(retry(bob), 0, Lookup::Required);
+        let first = retries.next_receipt(bob).unwrap();
+        retries.add(retry(bob), 0, Lookup::Required);
+        let second = retries.next_receipt(bob).unwrap();
         retries.set_urgent(true);
         assert_eq!(ready(&mut retries, 100, 0), []);
         assert_eq!(ready(&mut retries, 1000, 0), [], "a liar may replay it");
         retries.on_looked_up(bob);
-        assert_eq!(ready(&mut retries, 1000, 0), [bob]);
+        assert_eq!(ready(&mut retries, 1000, 0), [], "the answer may be older");
+        for receipt in [first, second] {
+            retries.on_receipt(bob, receipt);
+            assert_eq!(ready(&mut retries, 1000, 0), [bob]);
+        }
+        assert_eq!(retries.next_receipt(bob), None);
     }
 }
