@@ -199,7 +199,7 @@ fn flood(restriction: Option<Restriction>, kinds: &[Junk], routes: &[Route]) {
     if kinds.contains(&Junk::Control) {
         most += row(ALLOWANCES.control_bytes_per_s);
     }
-    println!("{scene}: {cost:?} of {most}");
+    assert!(cost.wasted >= limit, "{scene}: {cost:?} is no flood");
     assert!(cost.wasted <= most, "{scene}: {cost:?} exceeds {most}");
 }
 
@@ -274,6 +274,27 @@ fn a_replaying_leader_falls_within_its_allowance_and_its_victim_is_free() {
     });
     assert_eq!(marks.times("gate.headroom_used_up"), 0);
     assert_eq!(world.regency_changes(), 1);
+}
+
+/// Each append lowers the client's room, and with that its limit.
+#[test]
+fn appends_under_a_quota_do_not_renew_the_allowance_of_a_replaying_leader() {
+    let nodes = liars(&[(0, &[])]);
+    let mut world = cluster(&nodes);
+    restrict(&mut world, CLIENT, Restriction::Quota(60 << 10));
+    let bundle = bundle_to_replay(&mut world);
+    let (decrees, began) = (kept_order(&world).len(), world.now);
+    while world.regency_changes() == 0 {
+        let Cost { wasted, earned } = cost_after(&world, decrees);
+        let allowed = LEADERS_ALLOWANCE + forgiven(ALLOWANCES.replayed_bytes_per_s, began, &world);
+        let most = allowed + 2 * earned + 2 * u64::from(BODY_BYTES_MAX);
+        assert!(wasted < most, "{wasted} bytes, and the leader stays");
+        for _ in 0..(24_usize << 10).div_ceil(bundle.len()) {
+            replay(&mut world, &bundle);
+            pass(&mut world, MS * 2);
+        }
+        append(&mut world, CLIENT, |_| ());
+    }
 }
 
 #[test]

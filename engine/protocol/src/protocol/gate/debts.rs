@@ -77,7 +77,7 @@ impl Debts {
         self.charged_at = now;
         self.decree = usage.decree;
         let room = usage.room_bytes.min(allowances.writer_bytes);
-        let has_shrunk = room < std::mem::replace(&mut self.room_bytes, room);
+        let lost_room = std::mem::replace(&mut self.room_bytes, room).saturating_sub(room);
         let limit = allowances.burst_bytes + room;
         let earned = match usage.appended_bytes {
             0 => 0,
@@ -85,10 +85,9 @@ impl Debts {
         };
         for waste in Waste::ALL {
             let debt = &mut self.bytes[waste];
-            // A lower quota must not punish a client for what was permitted before.
-            if has_shrunk {
-                *debt = limit.saturating_add(earned).min(*debt);
-            }
+            // A lower quota must not punish a client for what was permitted before. Each append lowers
+            // the room, too, so forgiving more than that would renew the allowance of a lying leader.
+            *debt -= debt.saturating_sub(limit + earned).min(lost_room);
             let most = if is_late { limit.max(*debt) } else { u64::MAX };
             *debt = (*debt + usage.wasted_bytes[waste])
                 .saturating_sub(earned)
@@ -156,5 +155,23 @@ mod tests {
         }
         let left = debts.at(&allowances, Time(2_000_000_000));
         assert_eq!(left[Waste::Replayed], 10_000 - 2 * 4096);
+    }
+
+    #[test]
+    fn a_debt_above_the_limit_falls_only_as_far_as_the_room_does() {
+        let (allowances, mut debts) = (Allowances::default(), Debts::default());
+        let mut headroom_after = |room_bytes, replayed| {
+            let mut usage = Usage {
+                room_bytes,
+                ..Usage::default()
+            };
+            usage.wasted_bytes[Waste::Replayed] = replayed;
+            debts.charge(&usage, false, &allowances, Time(0));
+            debts.headroom(&allowances, Time(0))
+        };
+        assert_eq!(headroom_after(9000, allowances.burst_bytes + 8000), 1000);
+        assert_eq!(headroom_after(5000, 0), 0);
+        assert_eq!(headroom_after(5000, 700), -700);
+        assert_eq!(headroom_after(4000, 0), -700);
     }
 }
