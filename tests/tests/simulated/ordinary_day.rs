@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twostep_engine::quorum::FaultModel;
-use twostep_sim::__private::{Day, DayEvent, draw_day, draw_mixed};
+use twostep_sim::__private::{Day, DayEvent, ScenarioInLayout, draw_day, draw_mixed};
 use twostep_sim::runner::SeedReport;
 use twostep_sim::scenario::{Mix, SimOptions};
 
@@ -13,9 +13,19 @@ const MBIT: u64 = 125_000;
 /// Runs the first day that fits, with only these events. It must be clean and reach the situations.
 #[track_caller]
 fn is_fair(fits: impl Fn(&Day) -> bool, events: &[DayEvent], situations: &[&str]) -> SeedReport {
+    let fits = |drawn: &ScenarioInLayout| drawn.day.as_ref().is_some_and(&fits);
+    is_fair_if(fits, events, situations)
+}
+
+#[track_caller]
+fn is_fair_if(
+    fits: impl Fn(&ScenarioInLayout) -> bool,
+    events: &[DayEvent],
+    situations: &[&str],
+) -> SeedReport {
     twostep_crypto::remember_signatures();
     let mut days = (0..1000).map(|seed| (seed, draw_day(seed)));
-    let found = days.find(|(_, drawn)| drawn.day.as_ref().is_some_and(&fits));
+    let found = days.find(|(_, drawn)| fits(drawn));
     let (seed, mut drawn) = found.expect("some day fits");
     drawn.day.as_mut().expect("it is a day").events = events.to_vec();
     let report = drawn.run(seed);
@@ -72,6 +82,29 @@ fn a_replacement_a_repeated_import_and_a_slow_consumer_fail_no_call() {
     ];
     let situations = ["epoch began", "deletion up to a consumer"];
     is_fair(is_loopback, &events, &situations);
+}
+
+#[test]
+fn a_repeated_import_beyond_its_limit_stops_no_other_call() {
+    let fits = |drawn: &ScenarioInLayout| {
+        drawn.resources.allowances.is_some() && drawn.day.as_ref().is_some_and(is_loopback)
+    };
+    let situations = ["bundle ordered after a lookup", "wasteful retry not timed"];
+    is_fair_if(fits, &[DayEvent::RepeatedImport], &situations);
+}
+
+#[test]
+fn full_quotas_stop_only_the_appends_of_their_clients() {
+    let fits = |drawn: &ScenarioInLayout| {
+        let has_quota = |day: &Day| day.quota_bytes.is_some() && !is_crowded(day);
+        drawn.resources.allowances.is_some() && drawn.day.as_ref().is_some_and(has_quota)
+    };
+    let situations = [
+        "append ended at the quota",
+        "client learned of its full quota",
+        "quota freed by the retention",
+    ];
+    is_fair_if(fits, &[DayEvent::LoweredQuota], &situations);
 }
 
 #[test]

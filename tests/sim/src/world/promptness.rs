@@ -1,6 +1,8 @@
 //! The bound on service beside liars (protocol.md section 4, "Turn-around"): a leader orders a
 //! retry soon, or loses the lead.
 
+use std::time::Duration;
+
 use twostep_engine::quorum::FaultModel;
 
 use super::World;
@@ -47,7 +49,7 @@ impl World<'_> {
             run(self, bound, &|world| {
                 is_over(world) || world.work_is_known()
             })?;
-            let bound = self.turn_around_bound();
+            let bound = self.turn_around_bound() + self.time_for_lookups();
             self.reached.note("call timed beside a lying leader");
             if !run(self, bound, &|world| {
                 is_over(world) || !world.work_is_known()
@@ -60,5 +62,15 @@ impl World<'_> {
             self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
         }
         Ok(None)
+    }
+
+    /// A liar's replays, or its accomplice, can use up small allowances of client 0. The leader then gets
+    /// T0 more for each proposer and for the client (gate.md, "Usage", rule 3).
+    fn time_for_lookups(&self) -> Duration {
+        if self.resources.allowances.is_none() || self.retaining.ledger.setting().is_none() {
+            return Duration::ZERO;
+        }
+        let proposers = u32::try_from(self.configuration.proposers().len()).expect("they are few");
+        self.scenario.t0_max() * (proposers + 1)
     }
 }

@@ -14,6 +14,8 @@ use crate::scenario::day::{DayEvent, IMPORTER};
 
 /// How long a process takes to start again.
 const RESTART: Duration = Duration::from_millis(500);
+/// The repeated import is as long as this many of the largest operations. Small allowances permit three.
+const REPEATED_OPERATIONS: usize = 8;
 
 impl Today<'_, '_> {
     pub(super) fn run_event(&mut self, event: DayEvent) -> Verdict {
@@ -140,7 +142,8 @@ impl Today<'_, '_> {
     }
 
     fn repeat_import(&mut self) -> Verdict {
-        self.load.repeat_import();
+        self.load
+            .repeat_import(REPEATED_OPERATIONS * self.plan.operation_bytes_max);
         while !self.load.repeats.is_empty() {
             self.pass(TICK)?;
         }

@@ -86,8 +86,15 @@ impl Load {
         self.sources.iter().map(|source| source.due)
     }
 
-    pub fn repeat_import(&mut self) {
-        self.repeats = self.imported.clone();
+    /// The job goes through its newest appends until it has repeated this many bytes.
+    pub fn repeat_import(&mut self, mut bytes: usize) {
+        for repeat in self.imported.iter().cycle() {
+            let (Request::Append { operation, .. }, 1..) = (repeat, bytes) else {
+                return;
+            };
+            bytes = bytes.saturating_sub(operation.len());
+            self.repeats.push_back(repeat.clone());
+        }
     }
 
     pub fn send_due(&mut self, world: &mut World<'_>, plan: &Day) {

@@ -8,6 +8,7 @@
 //! The witness must agree with these sums after each decree, because other refusals name no reason.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::producers::{ProducerAnswer, Refusal};
@@ -26,6 +27,8 @@ use crate::world::World;
 
 /// The most changes of the quota in a mixed world.
 const CHANGES_MAX: u32 = 5;
+/// A client withdraws its appends when a read says that its quota is full. Room may have returned meanwhile.
+const READ_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct Quotas {
     random: Random,
@@ -74,7 +77,8 @@ impl World<'_> {
     /// Whether the order explains a refusal of this client since that time.
     pub(in crate::world) fn may_have_been_full(&self, place: usize, since: Time) -> bool {
         let full_at = self.retaining.quotas.full_at.get(&self.clients[place].id());
-        full_at.is_some_and(|at| *at >= since)
+        self.quota_state(place) != QuotaState::HasRoom
+            || full_at.is_some_and(|at| *at + READ_MAX >= since)
     }
 
     pub(in crate::world) fn quota_state(&self, place: usize) -> QuotaState {

@@ -6,6 +6,7 @@ use twostep_engine::__private::host::NodeExecutor;
 use twostep_engine::__private::producers::{
     Form, NamedAppend, ProducerAnswer, ProducerRequest, Refusal,
 };
+use twostep_engine::__private::quotas;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::message::Outcome;
@@ -102,8 +103,11 @@ impl Writer<'_> {
                 ));
             }
         }
+        // A salvaged cluster keeps the quotas.
+        let is_full = quotas::is_full(self.executor, self.client);
         match ProducerAnswer::parse(&self.call(RequestKind::Admin, &head.encode_call(&operations))?)
         {
+            Some(ProducerAnswer::Refused(Refusal::Quota)) if is_full => Ok(()),
             Some(ProducerAnswer::Appended {
                 next,
                 is_repeat: false,
