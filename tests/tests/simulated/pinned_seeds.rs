@@ -7,11 +7,20 @@ mod storage;
 
 use twostep_engine::__private::record_marks;
 use twostep_sim::__private::draw_mixed;
+use twostep_sim::runner::SeedReport;
 use twostep_sim::scenario::Mix;
+
+/// These seeds found their faults with the real allowances and without quotas.
+fn run(seed: u64) -> SeedReport {
+    let mut drawn = draw_mixed(&Mix::default(), seed);
+    drawn.resources.allowances = None;
+    drawn.resources.has_quotas = false;
+    drawn.run(seed)
+}
 
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
-    let report = draw_mixed(&Mix::default(), seed).run(seed);
+    let report = run(seed);
     let times = report.reached.times(situation);
     assert!(report.is_clean() && times > 0, "{report:?}");
 }
@@ -19,7 +28,7 @@ fn is_clean_and_reaches(seed: u64, situation: &'static str) {
 /// Fails if the seed has drifted, so that the fix with this mark changes nothing in its run.
 #[track_caller]
 fn is_clean_and_marks(seed: u64, mark: &str) {
-    let (report, marks) = record_marks(|| draw_mixed(&Mix::default(), seed).run(seed));
+    let (report, marks) = record_marks(|| run(seed));
     assert!(report.is_clean(), "{report:?}");
     assert!(
         marks.times(mark) > 0,

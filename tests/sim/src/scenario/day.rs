@@ -181,12 +181,22 @@ fn draw_limits(is_crowded: bool, random: &mut Random) -> Limits {
 impl Day {
     /// As with the real numbers, a burst holds two large operations, and the rate of control requests just
     /// covers the commits. The repeated import is several bursts long, and faster than its rate.
-    fn draw_allowances(&self, random: &mut Random) -> Allowances {
+    fn draw_allowances(&mut self, random: &mut Random) -> Allowances {
         let largest = self.operation_bytes_max as u64;
+        // A writer's limit must cover the gaps of all that it has in flight. For a burst, that is more
+        // than an import repeats, so the day has only one of the two.
+        if self.events.contains(&DayEvent::RepeatedImport) {
+            self.events.retain(|event| *event != DayEvent::Burst);
+        }
+        let writer_bytes = if self.events.contains(&DayEvent::Burst) {
+            Allowances::default().writer_bytes
+        } else {
+            random.between(largest / 4, largest)
+        };
         let commits = self.read_only_consumers.max(self.consumers + 1) as u64;
         Allowances {
             burst_bytes: 2 * largest,
-            writer_bytes: random.between(largest / 4, largest),
+            writer_bytes,
             control_bytes_per_s: (commits + SESSION_COMMITS) * COMMIT_BYTES,
             refused_bytes_per_s: self.import_rate / random.between(3, 5),
             ..Allowances::default()
