@@ -7,12 +7,15 @@ use twostep_engine::types::{NodeId, Time};
 
 use super::fairness::{Leaders, TimedBurst};
 use super::{SECOND, TICK, Today, Verdict, WAIT_MAX};
-use crate::client::scheduled::Request;
+use crate::client::scheduled::ScheduledCall;
 use crate::disk::DiskFate;
+use crate::judge::kept::QuotaState;
 use crate::scenario::day::{DayEvent, IMPORTER};
 
 /// How long a process takes to start again.
 const RESTART: Duration = Duration::from_millis(500);
+/// The repeated import is as long as this many of the largest operations. Small allowances permit three.
+const REPEATED_OPERATIONS: usize = 8;
 
 impl Today<'_, '_> {
     pub(super) fn run_event(&mut self, event: DayEvent) -> Verdict {
@@ -27,6 +30,10 @@ impl Today<'_, '_> {
             DayEvent::RepeatedImport => {
                 self.repeat_import()?;
                 "day with a repeated import"
+            }
+            DayEvent::LoweredQuota => {
+                self.lower_quota()?;
+                "day with a lowered quota"
             }
             DayEvent::Outage(lasting) => {
                 self.restart(node, lasting)?;
@@ -135,22 +142,33 @@ impl Today<'_, '_> {
     }
 
     fn repeat_import(&mut self) -> Verdict {
-        self.load.repeat_import();
+        self.load
+            .repeat_import(REPEATED_OPERATIONS * self.plan.operation_bytes_max);
         while !self.load.repeats.is_empty() {
             self.pass(TICK)?;
         }
         self.await_that("the repeated import has its answers", |world| {
             let mut calls = world.clients[IMPORTER].scheduled.unanswered();
-            !calls.any(|call| {
-                matches!(
-                    call.request,
-                    Request::Append {
-                        is_repeat: true,
-                        ..
-                    }
-                )
-            })
+            !calls.any(ScheduledCall::is_repeat)
         })
+    }
+
+    /// The import goes on meanwhile, and the cluster refuses most of it.
+    fn lower_quota(&mut self) -> Verdict {
+        let (retention_s, rate) = (self.plan.retention_s, self.plan.import_rate);
+        let ample = 1000 * retention_s * rate;
+        self.set_quota(IMPORTER, ample)?;
+        self.set_quota(IMPORTER, retention_s * rate / 4)?;
+        self.await_that("the importer's quota is full", |world| {
+            world.quota_state(IMPORTER) == QuotaState::Full
+        })?;
+        let full = self.world.now;
+        self.await_that("the retention lets the import go on", |world| {
+            world.clients[IMPORTER].scheduled.appended_since > full
+        })?;
+        self.pass(SECOND * 2)?;
+        self.set_quota(IMPORTER, ample)?;
+        self.await_service()
     }
 
     fn restart(&mut self, node: NodeId, after: Duration) -> Verdict {
