@@ -47,7 +47,7 @@ impl Listing {
             serde_json::to_writer(&mut self.rest, &element).expect("memory takes any value");
             if self.rest.len() >= CHUNK_BYTES {
                 self.end_chunk();
-                if !self.account.hold_if_ample(self.bytes) {
+                if !self.account.hold_within_half(self.bytes) {
                     return Err(Problem::unavailable(USED_UP));
                 }
             }

@@ -201,7 +201,7 @@ fn refusal(error: &RecipeError, writes: bool) -> Reply {
             ),
             false => Reply::coded(
                 "NOPERM",
-                "this read needs the order, and the client of this gateway is read-only",
+                "this read needs the order, and the client of this gateway is read-only, or its quota is full",
             ),
         },
         RecipeError::Call(Call(CallError::Busy { .. }) | Aborted)

@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn lookups_begin_after_many_repeats_and_end_soon_after_the_last() {
         let repeats = Repeats::default();
-        let now = Instant::now();
+        let now = crate::platform::now();
         repeats.add(250_000, now);
         repeats.add(250_000, now);
         assert!(!repeats.are_frequent(now));

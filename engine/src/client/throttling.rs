@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::disk::lock;
+use crate::platform;
 use crate::types::NodeId;
 
 /// The leader repeats its notice once an interval.
@@ -20,13 +21,13 @@ pub(super) struct ThrottleNotices(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl ThrottleNotices {
     pub fn add(&self, from: NodeId) {
-        lock(&self.0).insert(from, Instant::now());
+        lock(&self.0).insert(from, platform::now());
     }
 
     pub fn is_recent(&self, from: NodeId) -> bool {
         let notices = lock(&self.0);
         notices
             .get(&from)
-            .is_some_and(|at| at.elapsed() < NOTICE_LASTS)
+            .is_some_and(|at| platform::since(*at) < NOTICE_LASTS)
     }
 }

@@ -35,9 +35,9 @@ pub(super) fn read(
     request: &[u8],
 ) -> ClusterAnswer {
     match ClusterRequest::parse(request) {
-        Some(ClusterRequest::IsQuotaFull) => {
-            ClusterAnswer::IsQuotaFull(usage.room(sender) == Some(0))
-        }
+        Some(ClusterRequest::IsQuotaFull) => ClusterAnswer::IsQuotaFull(
+            usage.room(sender) == Some(0) && !registry.makes_blocks(sender),
+        ),
         Some(_) if !is_admin(registry, sender) => ClusterAnswer::Refused(ClusterRefusal::NotAdmin),
         Some(ClusterRequest::ListUsage { after }) => {
             // Before the first decree of version 5, each learner still has figures of its own.

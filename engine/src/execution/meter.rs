@@ -25,8 +25,10 @@ pub(crate) struct Meter {
     /// None unless a host runs the executor.
     pub shared: Option<Arc<Metered>>,
     pub allowances: Allowances,
-    /// The weight of the operations and parts that ran without entering the retention's tally.
+    /// The weight of the operations that ran without entering the retention's tally.
     pub untallied: u64,
+    /// The length of the operations whose last part the present bundle has.
+    pub assembled_bytes: u64,
     /// The host takes these in each turn, so they cover at most a window of decrees and the open questions.
     pub usages: Vec<Usage>,
 }

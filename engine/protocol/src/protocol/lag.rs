@@ -6,7 +6,7 @@
 //! | the learner | if |
 //! |---|---|
 //! | is behind | it has not executed what the others had two intervals ago, or it has never caught up |
-//! | has a lag that grows | it stays behind, and its least lag rises from period to period, [`RISES`] times |
+//! | has a lag that grows | it stays behind, and its least lag rises from period to period, [`RISES`] times, and by more than an eighth in all |
 //!
 //! The least lag of a period ignores bursts, and the steps in which a learner catches up.
 
@@ -101,7 +101,10 @@ impl Lag {
         let pairs = self.least.iter().zip(self.least.iter().skip(1));
         let rises = pairs.filter(|(before, after)| before < after).count();
         // One flat period does not end the finding, or it would come and go.
-        self.grows = rises == RISES || self.grows && self.least.front() < self.least.back();
+        let (first, last) = (self.least[0], self.least[self.least.len() - 1]);
+        // The least lags of a steady distance also rise by chance, but only by a little.
+        let has_risen = rises == RISES && last > first + first / 8;
+        self.grows = has_risen || self.grows && first < last;
     }
 }
 
@@ -164,7 +167,7 @@ mod tests {
     #[test]
     fn a_lag_that_ends_by_itself_is_no_finding() {
         type Course = fn(u64) -> (u64, u64);
-        let courses: [(&str, Course); 4] = [
+        let courses: [(&str, Course); 5] = [
             ("slowly", |time| {
                 ((time * 11).min(300 + time * 10), 300 + time * 10)
             }),
@@ -174,6 +177,9 @@ mod tests {
             ("a burst of 10 s", |time| {
                 let progress = time * 10 + time.clamp(20, 40) * 50 - 1000;
                 (progress.min(time * 20), progress)
+            }),
+            ("a distance that wavers", |time| {
+                (time * 10, 50 + time * 10 + time / 20 % 4)
             }),
             ("a steady distance", |time| {
                 (time * 10, 50 + time * 10 + time % 7)

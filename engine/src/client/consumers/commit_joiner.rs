@@ -115,7 +115,7 @@ impl CommitJoiner {
                 timer::sleep(retry_after).await;
                 continue;
             }
-            lock(&self.sessions).retain(|other| !Arc::ptr_eq(other, &session));
+            self.forget_sessions_with(&session);
             lost_sessions += 1;
             let is_lost = matches!(
                 error,
@@ -125,6 +125,14 @@ impl CommitJoiner {
             if !is_lost || lost_sessions > LOST_SESSIONS_MAX {
                 return Err(ConsumerError::of_call(error));
             }
+        }
+    }
+
+    /// Idle sessions lapse together, so the others are dropped, too. A later list stays.
+    fn forget_sessions_with(&self, lost: &Arc<Session>) {
+        let mut sessions = lock(&self.sessions);
+        if sessions.iter().any(|other| Arc::ptr_eq(other, lost)) {
+            sessions.clear();
         }
     }
 

@@ -5,6 +5,8 @@
 //!
 //! *Cost.* One more search in the session table for each call, and in the keys or producers for each append.
 
+use std::ops::RangeInclusive;
+
 use twostep_protocol::__private::Waste;
 
 use super::Executor;
@@ -22,13 +24,14 @@ const PRODUCERS_MAX: usize = 32;
 type Sequences = arrayvec::ArrayVec<(Generation, u64), PRODUCERS_MAX>;
 
 impl<S: StateMachine> Executor<S> {
-    /// `decree` and `time` are those at which the bundle runs.
+    /// The bundle runs at `time`, in one of `decrees`.
     pub(super) fn shares_of(
         &self,
         bundle: &BundleView<'_>,
-        decree: Decree,
+        decrees: RangeInclusive<Decree>,
         time: Timestamp,
     ) -> Shares {
+        let (first, last) = decrees.into_inner();
         let client = bundle.client;
         let has_room = self.room_to_append(client) > 0;
         let may_run = bundle.may_run_at(time);
@@ -43,15 +46,19 @@ impl<S: StateMachine> Executor<S> {
                 Some(append) => weights_of(&request, append),
                 None => (weight(request.operation), 0),
             };
-            let is_new = may_run && self.runs_first(client, &request, decree);
+            let is_new = may_run && self.runs_first(client, &request, first);
             shares.has_new_request |= is_new;
             let waste = match &append {
-                _ if !is_new => Some(Waste::Replayed),
-                Some(append) => self.waste_of(client, append, has_room, &mut sequences),
-                None if !matches!(request.kind, RequestKind::Operation | RequestKind::Part) => {
-                    Some(Waste::Control)
+                _ if !is_new || last > first && self.lapses_by(client, &request, last) => {
+                    Some(Waste::Replayed)
                 }
-                None => (!has_room).then_some(Waste::Refused),
+                Some(append) => self.waste_of(client, append, has_room, &mut sequences),
+                None => match request.kind {
+                    RequestKind::Operation | RequestKind::Part if !has_room => Some(Waste::Refused),
+                    RequestKind::Operation => None,
+                    RequestKind::Part => Some(Waste::Parts),
+                    _ => Some(Waste::Control),
+                },
             };
             match waste {
                 Some(waste) => shares.wasted[waste] += operations + head,
@@ -87,6 +94,14 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
+    /// Whether a new request is too old in a later decree.
+    fn lapses_by(&self, client: ClientId, request: &Request<'_>, decree: Decree) -> bool {
+        match request.kind {
+            RequestKind::Open => !self.runs_first(client, request, decree),
+            _ => self.sessions.expires_by(client, request.session, decree),
+        }
+    }
+
     /// None if an append that is new for its session will run.
     fn waste_of(
         &self,
@@ -104,7 +119,8 @@ impl<S: StateMachine> Executor<S> {
                 };
                 let place = sequences.iter().position(|it| it.0 == head.generation);
                 let next = place.map_or(stored, |place| sequences[place].1);
-                if head.sequence > next {
+                // Without room, the learners refuse it whatever its place.
+                if head.sequence > next && has_room {
                     return Some(Waste::Replayed);
                 }
                 let after = next + u64::from(append.count()) * u64::from(head.sequence == next);

@@ -65,7 +65,7 @@ impl<S: StateMachine> Executor<S> {
         time: Timestamp,
     ) -> Option<Metering> {
         self.meter.is_on().then(|| Metering {
-            shares: self.shares_of(bundle, decree, time),
+            shares: self.shares_of(bundle, decree..=decree, time),
             executed_before: self.executed_weight(),
         })
     }
@@ -103,7 +103,8 @@ impl<S: StateMachine> Executor<S> {
         }
         let view = bundle.view();
         // A leader takes a bundle only once its least time has come.
-        let shares = self.shares_of(&view, self.executed.next(), Timestamp(u64::MAX));
+        let decrees = self.executed.next()..=self.executed.plus(self.limits.window);
+        let shares = self.shares_of(&view, decrees, Timestamp(u64::MAX));
         self.meter.usages.push(Usage {
             forecast: Some(Forecast {
                 bundle: bundle.digest(),
@@ -114,9 +115,12 @@ impl<S: StateMachine> Executor<S> {
     }
 
     fn add_usage(&mut self, shares: Shares, bundle: &BundleView<'_>, decree: Decree, bundles: u32) {
+        let usage = shares.usage(decree, bundle, bundles);
+        let assembled_bytes = std::mem::take(&mut self.meter.assembled_bytes);
         self.meter.add(Usage {
             room_bytes: self.room_to_append(bundle.client),
-            ..shares.usage(decree, bundle, bundles)
+            appended_bytes: usage.appended_bytes + assembled_bytes,
+            ..usage
         });
     }
 

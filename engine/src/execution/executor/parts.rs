@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::external::{AssembledOperation, Deferred};
-use crate::execution::meter::weight;
 use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
@@ -53,13 +52,15 @@ impl<S: StateMachine> Executor<S> {
         let Some(part) = part.filter(|_| is_new) else {
             return;
         };
-        self.meter.untallied += weight(request.operation);
         // Each part takes space in the order, even if its operation is never finished.
         self.charges.add_appended(context.client, &[part.bytes]);
         let Some(operation) = self.transactions.add(context, &part) else {
             return self.answer_deferred(&own.invocations);
         };
         self.operations += 1;
+        if self.meter.is_on() {
+            self.meter.assembled_bytes += operation.len() as u64;
+        }
         self.machine.lend(&operation);
         self.recent.assembled((index, Arc::clone(&operation)));
         deferred.assembled.push(AssembledOperation {

@@ -14,7 +14,9 @@ impl<S: StateMachine> Executor<S> {
     /// How many bytes the client may still append, after the last executed decree. None without a
     /// quota, and 0 at or above it.
     pub(crate) fn quota_room(&self, client: ClientId) -> Option<u64> {
-        self.stream().usage().room(client)
+        let room = self.stream().usage().room(client);
+        // A node may have got a quota before it became a learner of the chain.
+        room.filter(|_| !self.registry.makes_blocks(client))
     }
 
     pub(super) fn is_quota_full(&self, client: ClientId) -> bool {

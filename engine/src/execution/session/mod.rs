@@ -246,6 +246,17 @@ impl SessionTable {
         self.find(client, id).is_some()
     }
 
+    /// Whether this open session is dropped by `decree`, unless it executes something before.
+    pub(in crate::execution) fn expires_by(
+        &self,
+        client: ClientId,
+        id: SessionId,
+        decree: Decree,
+    ) -> bool {
+        self.find(client, id)
+            .is_some_and(|slot| decree.since(self.session(slot).active) > self.idle_decrees_max)
+    }
+
     /// Drops all sessions of a client.
     pub fn drop_client(&mut self, client: ClientId) {
         while let Some(slot) = self.longest_idle(client) {

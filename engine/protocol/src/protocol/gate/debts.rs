@@ -53,7 +53,7 @@ impl Allowances {
     fn bytes_per_s(&self, waste: Waste) -> u64 {
         match waste {
             Waste::Control => self.control_bytes_per_s,
-            Waste::Refused => self.refused_bytes_per_s,
+            Waste::Refused | Waste::Parts => self.refused_bytes_per_s,
             Waste::Replayed => self.replayed_bytes_per_s,
         }
     }
@@ -78,12 +78,18 @@ impl Debts {
         self.decree = usage.decree;
         let room = usage.room_bytes.min(allowances.writer_bytes);
         let lost_room = std::mem::replace(&mut self.room_bytes, room).saturating_sub(room);
-        let limit = allowances.burst_bytes + room;
         let earned = match usage.appended_bytes {
             0 => 0,
             appended => appended + USEFUL_BUNDLE_BYTES,
         };
         for waste in Waste::ALL {
+            let limit = allowances.burst_bytes + room + waste.exempt_bytes();
+            // Parts have headers, which the finished operation lacks.
+            let earned = if waste == Waste::Parts {
+                2 * earned
+            } else {
+                earned
+            };
             let debt = &mut self.bytes[waste];
             // A lower quota must not punish a client for what was permitted before. Each append lowers
             // the room, too, so forgiving more than that would renew the allowance of a lying leader.
@@ -123,13 +129,16 @@ impl Debts {
         now: Time,
     ) -> Option<Waste> {
         let debts = self.at(allowances, now);
-        let free = |waste| self.limit(allowances) - debts[waste].cast_signed() - margin;
+        let free = |waste: Waste| {
+            let limit = self.limit(allowances) + waste.exempt_bytes().cast_signed();
+            limit - debts[waste].cast_signed() - margin
+        };
         let mut wasted = forecast.wasted_bytes;
         // Requests of one bundle can spoil each other, which a forecast does not see.
         if free(Waste::Refused) < -allowances.burst_bytes.cast_signed() {
             wasted[Waste::Refused] += forecast.appended_bytes;
         }
-        [Waste::Refused, Waste::Replayed, Waste::Control]
+        Waste::ALL
             .into_iter()
             .find(|waste| wasted[*waste] > 0 && wasted[*waste].cast_signed() > free(*waste))
     }

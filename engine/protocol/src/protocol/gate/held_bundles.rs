@@ -75,9 +75,14 @@ impl HeldBundles {
         (bundle, self.served.is_some())
     }
 
-    /// Whether a proposer may be waiting for its turn.
-    pub fn has_other_sources(&self) -> bool {
-        self.queues.len() > 1
+    /// Puts the bundle that was looked up behind the others of its source. Returns whether there are
+    /// other bundles.
+    pub fn postpone_asked(&mut self) -> bool {
+        self.asked = None;
+        let queue = self.queues.get_mut(&self.served);
+        let queue = queue.expect("the bundle stays while it is looked up");
+        queue.rotate_left(1);
+        queue.len() > 1 || self.queues.len() > 1
     }
 
     /// The client's own bundles come first. Each has the proposer that relayed it.

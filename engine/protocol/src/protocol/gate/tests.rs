@@ -206,7 +206,8 @@ fn nobody_suspects_a_leader_for_what_the_gate_refuses() {
 
 #[test]
 fn a_leader_that_orders_empty_decrees_or_waste_beyond_its_allowance_is_suspected() {
-    let accounts = Waste::ALL.map(|waste| (Some(id()), waste));
+    let accounts =
+        [Waste::Control, Waste::Refused, Waste::Replayed].map(|waste| (Some(id()), waste));
     for (account, waste) in accounts.into_iter().chain([(None, Waste::Replayed)]) {
         let mut follower = Node::new(FOLLOWER);
         follower.executes(account, wasting(waste, 133 * MIB));
@@ -301,6 +302,34 @@ fn control_requests_above_their_rate_wait_and_then_go_on() {
     assert!(!leader.node.replica.protocols.gate.holds(id()));
     leader.wait(11);
     assert_eq!(leader.throttled(), []);
+}
+
+#[test]
+fn an_append_passes_control_requests_that_wait() {
+    let mut leader = Node::new(LEADER);
+    leader.executes(Some(id()), wasting(Waste::Control, 3 * MIB));
+    let open = leader.submits(RequestKind::Open, false);
+    let append = leader.submits(RequestKind::Operation, false);
+    leader.tick();
+    leader.looks_up(&open, wasting(Waste::Control, 400));
+    leader.node.now = leader.node.now + Duration::from_millis(1);
+    leader.tick();
+    leader.looks_up(&append, appending(20_000));
+    assert_eq!(leader.notes().proposals, 1);
+}
+
+#[test]
+fn parts_cost_a_client_its_headroom_only_if_many_are_never_finished() {
+    let mut leader = Node::new(LEADER);
+    let parts = || wasting(Waste::Parts, 129 * MIB);
+    for _ in 0..10 {
+        leader.executes(Some(id()), parts());
+        leader.executes(Some(id()), appending(128 * MIB));
+    }
+    leader.executes(Some(id()), parts());
+    assert!(!leader.node.replica.protocols.gate.holds(id()));
+    leader.executes(Some(id()), parts());
+    assert!(leader.node.replica.protocols.gate.holds(id()));
 }
 
 #[test]

@@ -150,8 +150,7 @@ impl Throttle {
             self.slowed.insert(client);
         }
         if lacking == Some(Waste::Control) {
-            held.asked = None;
-            if held.has_other_sources() {
+            if held.postpone_asked() {
                 held.ask_at = turn.now + POLL_EVERY;
             }
             return;

@@ -2,6 +2,7 @@
 
 use std::ops::{Index, IndexMut};
 
+use crate::message::part::TRANSACTION_BYTES_MAX;
 use crate::types::{ClientId, Decree, Digest};
 
 /// What the stored order takes for a decree beside its bundles.
@@ -16,23 +17,41 @@ pub enum Waste {
     Refused,
     /// Outcomes that a leader can cause, so they never count for the client.
     Replayed,
+    /// Parts of a large operation. The finished operation pays for them.
+    Parts,
 }
 
 impl Waste {
-    pub const ALL: [Waste; 3] = [Waste::Control, Waste::Refused, Waste::Replayed];
+    /// Only a bundle that lacks room for the last kind alone may wait for it.
+    pub const ALL: [Waste; 4] = [
+        Waste::Refused,
+        Waste::Replayed,
+        Waste::Parts,
+        Waste::Control,
+    ];
+
+    /// So much of a debt does not count: the largest operation, and its retry.
+    pub(super) fn exempt_bytes(self) -> u64 {
+        match self {
+            Waste::Parts => 2 * TRANSACTION_BYTES_MAX as u64,
+            Waste::Control | Waste::Refused | Waste::Replayed => 0,
+        }
+    }
 }
 
 /// A number of bytes for each kind of waste.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WastedBytes([u64; 3]);
+pub struct WastedBytes([u64; 4]);
 
 impl WastedBytes {
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    pub fn largest(&self) -> u64 {
-        self.0.into_iter().max().unwrap_or(0)
+    /// The largest number, without what is exempt.
+    pub(super) fn largest(&self) -> u64 {
+        let counted = Waste::ALL.map(|waste| self[waste].saturating_sub(waste.exempt_bytes()));
+        counted.into_iter().max().unwrap_or(0)
     }
 }
 

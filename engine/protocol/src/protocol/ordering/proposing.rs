@@ -161,7 +161,9 @@ impl Ordering {
                 // A learner that catches up fetches what it lacks, and copies would take its link.
                 let is_stuck = |node| turn.peers.behind_for(node, turn.now) >= member.interval();
                 let can_pull = member.quorums().pulls_suffice() && decree <= pullable;
-                if can_pull && !lacking.iter().any(is_stuck) {
+                // One that lacks nothing else may not even know of the decree, if liars have acknowledged it.
+                let catches_up = acks.lacking(Decree(decree.0 - 1)) == lacking;
+                if can_pull && catches_up && !lacking.iter().any(is_stuck) {
                     return 0;
                 }
                 // A voter holds the body, and repeats its vote by itself.

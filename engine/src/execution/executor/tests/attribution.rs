@@ -8,7 +8,7 @@ use super::quotas::scene::{Learner, OPERATION, WRITER, client_id};
 use super::*;
 use crate::execution::key_question::KeyQuestion;
 use crate::execution::meter::Metered;
-use crate::message::part::{Append, AppendFate, AppendReply};
+use crate::message::part::{Append, AppendFate, AppendReply, Part};
 
 fn metered() -> Learner {
     let mut learner = Learner::new();
@@ -85,6 +85,24 @@ fn a_full_quota_makes_an_append_waste_and_leaves_no_room() {
     }
     learner.open(WRITER);
     assert_eq!(last_usage(&mut learner).room_bytes, 0);
+}
+
+#[test]
+fn parts_are_waste_until_their_operation_is_finished() {
+    let mut learner = metered();
+    let mut caller = learner.open(WRITER);
+    for (offset, is_last, appended_bytes) in [(0, false, 0), (5000, true, 10_000)] {
+        let part = Part {
+            offset,
+            is_last,
+            bytes: &[0; 5000],
+        };
+        let bundle = learner.bundle(&mut caller, RequestKind::Part, &part.to_bytes());
+        learner.order(&[bundle]).unwrap();
+        let usage = last_usage(&mut learner);
+        assert!(usage.wasted_bytes[Waste::Parts] > 5000);
+        assert_eq!(usage.appended_bytes, appended_bytes);
+    }
 }
 
 #[test]
