@@ -306,7 +306,7 @@ fn a_leader_that_replays_just_below_its_allowance_cannot_censor() {
     let top_up = |world: &mut World<'_>| {
         let allowed = LEADERS_ALLOWANCE + forgiven(ALLOWANCES.replayed_bytes_per_s, began, world);
         let has_room = cost_after(world, decrees).wasted + 2 * u64::from(BODY_BYTES_MAX) < allowed;
-        if has_room && world.regency_changes() == 0 && world.now.0 / 1_000_000 % 4 == 0 {
+        if has_room && world.regency_changes() == 0 && (world.now.0 / 1_000_000).is_multiple_of(4) {
             replay(world, &bundle);
         }
     };
