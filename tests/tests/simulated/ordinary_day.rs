@@ -87,7 +87,9 @@ fn a_replacement_a_repeated_import_and_a_slow_consumer_fail_no_call() {
 #[test]
 fn a_repeated_import_beyond_its_limit_stops_no_other_call() {
     let fits = |drawn: &ScenarioInLayout| {
-        drawn.resources.allowances.is_some() && drawn.day.as_ref().is_some_and(is_loopback)
+        let repeats =
+            |day: &Day| is_loopback(day) && day.events.contains(&DayEvent::RepeatedImport);
+        drawn.resources.allowances.is_some() && drawn.day.as_ref().is_some_and(repeats)
     };
     let situations = ["bundle ordered after a lookup", "wasteful retry not timed"];
     is_fair_if(fits, &[DayEvent::RepeatedImport], &situations);
