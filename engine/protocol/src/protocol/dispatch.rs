@@ -227,9 +227,10 @@ impl SubProtocols {
                 value,
                 body,
             } => {
+                let bytes = body.len();
                 let taken = self.on_fetched(from, (decree, value), body, turn);
                 self.transfer
-                    .on_answer(from, decree, taken.is_ok(), turn.now);
+                    .on_answer(from, decree, bytes, taken.is_ok(), turn.now);
                 taken
             }
             Message::RegencyVote(vote) => change.on_vote(vote, turn),

@@ -9,7 +9,7 @@ use crate::machine::Retransmission;
 use crate::message::Message;
 use crate::protocol::state_transfer::sources::{Allowance, Sources};
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, NodeSet, Time, Value};
+use crate::types::{Decree, NodeId, NodeSet, Time, Value};
 
 /// The least that the windows of all other learners hold together, because they share one link.
 const WINDOWS_BYTES_MIN: usize = 384 << 10;
@@ -35,6 +35,8 @@ pub(super) struct BodySources {
     pub round_trip: Duration,
     /// The length of recent bodies. None before the first one.
     body_bytes: Option<usize>,
+    /// The length of the longest one.
+    longest: usize,
     /// When a body was last missing.
     needed_at: Time,
 }
@@ -52,6 +54,23 @@ impl BodySources {
     pub fn on_body(&mut self, bytes: usize) {
         let before = self.body_bytes.unwrap_or(bytes);
         self.body_bytes = Some((before * 7 + bytes).div_ceil(8).max(bytes / 2).max(1));
+        self.longest = self.longest.max(bytes);
+    }
+
+    /// A node has answered with a body of this length, perhaps after another one had.
+    pub fn on_answer(
+        &mut self,
+        from: NodeId,
+        decree: Decree,
+        bytes: usize,
+        is_good: bool,
+        now: Time,
+    ) {
+        // Nobody checks a body that is held already.
+        let length = bytes.min(self.longest) as u64;
+        if self.sources.on_answer(from, decree.0, length, now) && !is_good {
+            self.sources.on_wrong(from, now);
+        }
     }
 
     /// How many bodies like the recent ones have this length together. At least one.
@@ -74,6 +93,7 @@ impl BodySources {
         if now.since(self.needed_at) >= member.t0() * FORGETS_AFTER_T0 {
             self.sources = Sources::default();
             self.body_bytes = None;
+            self.longest = 0;
         }
         self.needed_at = now;
         let pieces = missing
@@ -108,6 +128,7 @@ impl BodySources {
                 .is_distant()
                 .then(|| (BURST_MAX, self.round_trip / BURSTS)),
             timeout: self.timeout(turn.member.t0()),
+            longest: self.longest as u64,
         }
     }
 }

@@ -230,11 +230,8 @@ impl StateTransfer {
     }
 
     /// A node answered a `Fetch`, perhaps after another one had.
-    pub fn on_answer(&mut self, from: NodeId, decree: Decree, is_good: bool, now: Time) {
-        let sources = &mut self.bodies.sources;
-        if sources.on_answer(from, decree.0, now) && !is_good {
-            sources.on_wrong(from, now);
-        }
+    pub fn on_answer(&mut self, from: NodeId, decree: Decree, bytes: usize, is_good: bool, now: Time) {
+        self.bodies.on_answer(from, decree, bytes, is_good, now);
     }
 
     /// A node proposes. A learner with a gap would have to fetch a body that it drops now.

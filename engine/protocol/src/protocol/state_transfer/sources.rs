@@ -4,7 +4,7 @@
 //! |---|---|
 //! | holders have room in their windows | they get the lowest missing pieces in turn |
 //! | all holders of a piece are silent | the other nodes are asked for it, too |
-//! | a source has needed 1.5 times as long as another one needs | the other one is asked for its pieces, too |
+//! | another source has answered all requests as old, and needs only 2/3 of the time for as many bytes | the other one is asked for the pieces, too |
 //! | it usually needs that long, or is silent | it gets one request at a time, with pauses |
 //! | an answer comes | the window grows, or shrinks if the answer has waited in a queue |
 //! | a request is overdue | its source is *silent* until it answers again, and gets a ping. The request keeps its place in the window |
@@ -29,8 +29,9 @@ use crate::types::{NodeId, NodeSet, Time, earlier};
 pub(super) struct Sources {
     sources: BTreeMap<NodeId, Source>,
     turn: usize,
-    /// That of the newest allowance.
+    /// Those of the newest allowance.
     timeout: Duration,
+    longest: u64,
     due_at: Option<Time>,
     pings: NodeSet,
 }
@@ -54,6 +55,7 @@ impl Sources {
         now: Time,
     ) -> Vec<Request> {
         self.timeout = allowance.timeout;
+        self.longest = allowance.longest;
         self.due_at = None;
         for node in nodes.iter() {
             self.sources.entry(node).or_default();
@@ -114,9 +116,9 @@ impl Sources {
     }
 
     /// A piece came, which is not checked yet. Returns whether this node was asked for it.
-    pub fn on_answer(&mut self, from: NodeId, piece: u64, now: Time) -> bool {
+    pub fn on_answer(&mut self, from: NodeId, piece: u64, length: u64, now: Time) -> bool {
         let source = self.sources.get_mut(&from);
-        source.is_some_and(|source| source.on_answer(piece, self.timeout, now))
+        source.is_some_and(|source| source.on_answer(piece, length, self.timeout, now))
     }
 
     pub fn on_wrong(&mut self, from: NodeId, now: Time) {
@@ -167,13 +169,16 @@ impl Sources {
             }
             let others = self.sources.values().filter(|other| other.owes(piece));
             let patience = source.patience(self.timeout, others.clone().count());
-            let awaited = others.filter_map(|other| other.awaited_until(piece, patience));
-            let until = awaited.chain(is_slow.then(|| source.rests_until())).max();
-            if until.is_none_or(|until| until <= now) {
+            let mut awaited = others.map(|it| source.awaits(it, piece, patience, self.longest));
+            let rests_until = if is_slow { source.rests_until() } else { now };
+            let Some(until) = awaited.try_fold(rests_until, |until, it| Some(until.max(it?))) else {
+                continue;
+            };
+            if until <= now {
                 chosen = Some((place, node));
                 break;
             }
-            self.due_at = earlier(self.due_at, until);
+            self.due_at = earlier(self.due_at, Some(until));
         }
         let (place, node) = chosen?;
         self.turn = place + 1;

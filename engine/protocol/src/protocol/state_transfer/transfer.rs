@@ -169,7 +169,7 @@ impl Transfer {
 
     /// Returns whether this node was asked for the piece.
     pub(super) fn on_answer(&mut self, from: NodeId, place: u32, now: Time) -> bool {
-        self.sources.on_answer(from, place.into(), now)
+        self.sources.on_answer(from, place.into(), 1, now)
     }
 
     /// Returns whether the host should check the piece. A copy that it checks already may be wrong.
@@ -204,6 +204,8 @@ impl Transfer {
         t0: Duration,
     ) -> Vec<(NodeId, u32)> {
         let allowance = Allowance {
+            // Chunks are equally long.
+            longest: 1,
             window: 1..=WINDOW_MAX,
             rate: self.rate,
             timeout: t0,

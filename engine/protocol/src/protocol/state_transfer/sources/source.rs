@@ -15,6 +15,9 @@ const LOST_AFTER_TIMEOUTS: u32 = 128;
 /// A slow source pauses this many times as long as its last request took.
 const PAUSE_FACTOR: u32 = 3;
 
+/// Another source's longer pieces stretch the patience with it by this factor at most.
+const LOAD_FACTOR_MAX: u64 = 8;
+
 /// What one source may be asked.
 #[derive(Clone, Debug)]
 pub(in crate::protocol::state_transfer) struct Allowance {
@@ -24,14 +27,29 @@ pub(in crate::protocol::state_transfer) struct Allowance {
     pub rate: Option<(usize, Duration)>,
     /// The shortest time after which a request is overdue.
     pub timeout: Duration,
+    /// The length of the longest piece so far, in the unit of [`Source::on_answer`].
+    pub longest: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    at: Time,
+    /// What the source had delivered by then.
+    delivered: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Source {
-    /// By piece: when it was asked for. A request stays open if another source brings the piece.
-    open: BTreeMap<u64, Time>,
+    /// By piece. A request stays open if another source brings the piece.
+    open: BTreeMap<u64, Asked>,
     /// Their answers may still come, if the disk of the source was slow.
-    lost: BTreeMap<u64, Time>,
+    lost: BTreeMap<u64, Asked>,
+    /// When its oldest open request left, as of the last [`Source::expire`].
+    busy_since: Option<Time>,
+    /// The total length of its answers.
+    delivered: u64,
+    /// How much it delivers within its `delay`.
+    load: u64,
     window: usize,
     /// When each recent request stops counting for the rate.
     recent: VecDeque<Time>,
@@ -96,12 +114,28 @@ impl Source {
         self.is_silent || self.delay.is_some_and(|delay| delay > patience)
     }
 
-    /// Until when a source with this patience leaves the piece to this one.
-    pub fn awaited_until(&self, piece: u64, patience: Duration) -> Option<Time> {
-        let asked_at = *self.open.get(&piece)?;
+    /// Until when it leaves a piece to `other`, which owes it. None while it has not overtaken `other`.
+    pub fn awaits(
+        &self,
+        other: &Source,
+        piece: u64,
+        patience: Duration,
+        longest: u64,
+    ) -> Option<Time> {
         // A withheld answer is not measured yet, and could hold up each further window until it is lost.
-        let (_, &lowest_asked_at) = self.open.first_key_value()?;
-        Some(asked_at.min(lowest_asked_at) + patience)
+        let lowest = other.open.values().next();
+        let requests = other.open.get(&piece).into_iter().chain(lowest);
+        let asked = requests.min_by_key(|it| it.at).expect("it owes the piece");
+        if self.busy_since.is_some_and(|at| at <= asked.at) {
+            return None;
+        }
+        // Pieces differ in length, so a source that is as fast may need much longer for as many.
+        let load = other.delivered - asked.delivered + longest;
+        let factor = match self.load {
+            0 => 1.0,
+            own => load.clamp(own, own * LOAD_FACTOR_MAX) as f64 / own as f64,
+        };
+        Some(asked.at + patience.mul_f64(factor))
     }
 
     /// When it may get room or a ping, or take over one of the requests that were just made.
@@ -123,7 +157,8 @@ impl Source {
     }
 
     pub fn ask(&mut self, piece: u64, allowance: &Allowance, now: Time) {
-        let before = self.open.insert(piece, now);
+        let delivered = self.delivered;
+        let before = self.open.insert(piece, Asked { at: now, delivered });
         assert!(before.is_none(), "a source owes each piece once");
         self.recent
             .extend(allowance.rate.map(|(_, period)| now + period));
@@ -138,6 +173,7 @@ impl Source {
             self.lost.pop_first();
         }
         self.recent.retain(|until| *until > now);
+        self.busy_since = self.oldest();
     }
 
     /// Whether to ping it now, to tell a lost answer from one that waits on the link.
@@ -158,13 +194,14 @@ impl Source {
     }
 
     /// Returns whether it was asked for the piece.
-    pub fn on_answer(&mut self, piece: u64, timeout: Duration, now: Time) -> bool {
+    pub fn on_answer(&mut self, piece: u64, length: u64, timeout: Duration, now: Time) -> bool {
+        self.delivered += length * u64::from(self.was_asked(piece));
         match (self.lost.remove(&piece), self.open.remove(&piece)) {
             (None, None) => return false,
-            (Some(at), None) | (None, Some(at)) => self.measure(now.since(at), timeout, now),
+            (Some(asked), None) | (None, Some(asked)) => self.measure(asked, timeout, now),
             // It may answer either request (Karn's rule). A second copy would answer the later one.
-            (Some(_), Some(at)) => {
-                self.lost.insert(piece, at);
+            (Some(_), Some(asked)) => {
+                self.lost.insert(piece, asked);
             }
         }
         self.is_silent = false;
@@ -177,7 +214,7 @@ impl Source {
     }
 
     fn oldest(&self) -> Option<Time> {
-        self.open.values().min().copied()
+        self.open.values().map(|asked| asked.at).min()
     }
 
     fn timeout(&self, least: Duration) -> Duration {
@@ -188,13 +225,19 @@ impl Source {
     fn lose(&mut self, age: Duration, time: Time) {
         let open = self.open.len();
         self.lost
-            .extend(self.open.extract_if(.., |_, at| time.since(*at) >= age));
+            .extend(self.open.extract_if(.., |_, it| time.since(it.at) >= age));
         let lost = open - self.open.len();
         self.is_silent |= lost > 0;
         self.window = self.window.saturating_sub(lost);
     }
 
-    fn measure(&mut self, took: Duration, timeout: Duration, now: Time) {
+    fn measure(&mut self, asked: Asked, timeout: Duration, now: Time) {
+        let took = now.since(asked.at);
+        let load = self.delivered - asked.delivered;
+        self.load = match self.delay {
+            Some(delay) if took < delay => (self.load * 3 + load).div_ceil(4),
+            _ => load,
+        };
         let least = self.delay_min.map_or(took, |least| least.min(took));
         self.delay_min = Some(least);
         self.delay = Some(
