@@ -3,6 +3,8 @@
 //!
 //! The link requests missing fragments when no more of a message arrives for a while
 //! (`fragments/request_timing.rs`). A message is complete when its runs of bytes are as long as it.
+//! The end of a message may only wait in a queue, or for credit. So the link first requests a little
+//! of it, and the rest only if that retransmission is the last to bring new bytes.
 //! When a newer message needs room, the oldest incomplete one is dropped, and its late fragments
 //! are ignored.
 //!
@@ -28,6 +30,8 @@ const RUNS_MAX: usize = 256;
 /// Most messages that one packet may start. An honest packet ends one message, whose other
 /// fragments it overtook, and starts the next.
 const STARTED_PER_PACKET_MAX: usize = 2;
+/// How much of a silent end the receiver requests, until the answer shows that the end is lost.
+const END_PROBE_BYTES: usize = 2048;
 const SPARE_MAX: usize = 2;
 const SPARE_BYTES_MAX: usize = 2 << 20;
 /// A spare buffer up to this size serves messages of any size.
@@ -60,6 +64,8 @@ struct PartialMessage {
     runs: Vec<ByteRun>,
     /// The newest packet with a fragment of this message.
     packet: u64,
+    /// Whether a retransmission has brought the furthest bytes so far.
+    is_end_lost: bool,
     requests: RequestState,
 }
 
@@ -77,7 +83,7 @@ impl ByteRun {
 }
 
 impl Fragments {
-    /// The following fragments belong to the packet with this counter.
+    /// The following fragments belong to the packet with this counter, or with 0 to a retransmission.
     pub fn next_packet(&mut self, counter: u64) {
         self.packet = counter;
         self.newest_packet = self.newest_packet.max(counter);
@@ -116,6 +122,10 @@ impl Fragments {
         }
         message.packet = message.packet.max(self.packet);
         self.round_trip.on_fragment(&mut message.requests, now);
+        let is_original = self.packet > 0;
+        if is_original || end > message.furthest() {
+            message.is_end_lost = !is_original;
+        }
         message.put(start, bytes, &mut self.spare);
         if message.arrived == total {
             self.complete.take(id);
@@ -148,7 +158,13 @@ impl Fragments {
             let overtaken = self.newest_packet > message.packet;
             let quiet = self.round_trip.is_quiet(&message.requests, now);
             let before = missing_ranges.len();
-            for gap in message.missing(overtaken || quiet) {
+            let end = match quiet {
+                _ if overtaken => message.total,
+                true if message.is_end_lost => message.total,
+                true => message.total.min(message.furthest() + END_PROBE_BYTES),
+                false => 0,
+            };
+            for gap in message.missing(end) {
                 if missing_ranges.len() < MISSING_RANGES_MAX {
                     missing_ranges.push(MissingRange::new(message.id, &gap));
                 }
@@ -190,6 +206,7 @@ impl Fragments {
             arrived: 0,
             runs: self.spare_runs.pop().unwrap_or_default(),
             packet: self.packet,
+            is_end_lost: false,
             requests: RequestState::new(now),
         });
         self.bytes += total;
@@ -266,11 +283,15 @@ impl PartialMessage {
         }
     }
 
-    /// The gaps between the runs, and after the last run if `end`. No gap is shorter than a
+    fn furthest(&self) -> usize {
+        self.runs.last().map_or(0, ByteRun::end)
+    }
+
+    /// The gaps between the runs, and after the last run up to `end`. No gap is shorter than a
     /// fragment may be.
-    fn missing(&self, end: bool) -> impl Iterator<Item = Range<usize>> + '_ {
+    fn missing(&self, end: usize) -> impl Iterator<Item = Range<usize>> + '_ {
         let starts = self.runs.iter().map(|run| run.start);
-        let starts = starts.chain(end.then_some(self.total));
+        let starts = starts.chain([end]);
         let ends = std::iter::once(0).chain(self.runs.iter().map(ByteRun::end));
         ends.zip(starts)
             .filter(|(from, to)| from < to)

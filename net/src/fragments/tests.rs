@@ -292,3 +292,53 @@ proptest! {
         prop_assert!(total > MAX / 2 || complete == [5, 6]);
     }
 }
+
+/// Adds these bytes of a message of 100,000 bytes. The packet 0 is a retransmission.
+fn add_to_long(fragments: &mut Fragments, packet: u64, range: Range<usize>, now: Instant) {
+    const TOTAL: usize = 100_000;
+    fragments.next_packet(packet);
+    let bytes = &message(1, TOTAL)[range.clone()];
+    let outcome = fragments.add(&fragment(1, range.start, TOTAL, bytes), TOTAL, now);
+    assert_eq!(outcome, Ok(None));
+}
+
+/// What the receiver requests next, and when.
+fn next_request(fragments: &mut Fragments) -> (Vec<(u64, u32, u32)>, Instant) {
+    loop {
+        let now = fragments.request_missing_at().unwrap();
+        let ranges = missing(fragments, now);
+        if !ranges.is_empty() {
+            return (ranges, now);
+        }
+    }
+}
+
+/// The message waits for 300 ms in a queue of a slow link.
+#[test]
+fn an_end_that_is_in_flight_is_hardly_requested() {
+    let began = Instant::now();
+    let mut fragments = Fragments::default();
+    add_to_long(&mut fragments, 1, 0..1400, began);
+    let mut requested = 0;
+    let mut now = began;
+    while now < began + Duration::from_millis(300) {
+        let (ranges, at) = next_request(&mut fragments);
+        requested += ranges.iter().map(|(_, from, to)| to - from).sum::<u32>();
+        now = at;
+    }
+    assert!(requested < 15_000, "{requested}");
+    // The answers arrive behind the originals.
+    add_to_long(&mut fragments, 2, 1400..5600, now);
+    add_to_long(&mut fragments, 0, 1400..3448, now);
+    assert_eq!(next_request(&mut fragments).0, [(1, 5600, 7648)]);
+}
+
+#[test]
+fn an_end_that_is_lost_is_requested_whole() {
+    let mut fragments = Fragments::default();
+    add_to_long(&mut fragments, 1, 0..1400, Instant::now());
+    let (ranges, now) = next_request(&mut fragments);
+    assert_eq!(ranges, [(1, 1400, 3448)]);
+    add_to_long(&mut fragments, 0, 1400..3448, now);
+    assert_eq!(next_request(&mut fragments).0, [(1, 3448, 100_000)]);
+}
