@@ -230,7 +230,14 @@ impl StateTransfer {
     }
 
     /// A node answered a `Fetch`, perhaps after another one had.
-    pub fn on_answer(&mut self, from: NodeId, decree: Decree, bytes: usize, is_good: bool, now: Time) {
+    pub fn on_answer(
+        &mut self,
+        from: NodeId,
+        decree: Decree,
+        bytes: usize,
+        is_good: bool,
+        now: Time,
+    ) {
         self.bodies.on_answer(from, decree, bytes, is_good, now);
     }
 

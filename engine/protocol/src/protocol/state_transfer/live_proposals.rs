@@ -222,3 +222,38 @@ fn bytes_max(member: &Member) -> usize {
     let largest = usize::try_from(largest).unwrap_or(usize::MAX);
     window_bytes(&member.pool).map_or(largest, |bytes| bytes.min(largest)) / 2
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_millis(100);
+
+    /// How many trials a learner waits for its leader. It learns nothing meanwhile. In each trial, the
+    /// leader answers the pings of this much time.
+    fn trials_while_pongs_advance(by: Duration) -> u32 {
+        let mut live = LiveProposals::default();
+        let began = Time(0) + PATIENCE * 100;
+        live.pings.push_back((began, Decree(9)));
+        let has_failed = |number: &u32| {
+            let next = Trial {
+                began: began + PATIENCE * *number,
+                learned: Decree(1),
+                lag: 8,
+                answered: Some(Time(0) + by * *number),
+                number: 1,
+            };
+            live.has_failed_trial(next, PATIENCE)
+        };
+        (0..100)
+            .find(has_failed)
+            .expect("it does not wait for ever")
+    }
+
+    #[test]
+    fn a_learner_waits_longer_for_a_leader_whose_queue_drains() {
+        assert_eq!(trials_while_pongs_advance(PATIENCE / 2), 1);
+        assert_eq!(trials_while_pongs_advance(PATIENCE), 1);
+        assert_eq!(trials_while_pongs_advance(PATIENCE * 2), TRIALS_MAX);
+    }
+}

@@ -171,7 +171,8 @@ impl Sources {
             let patience = source.patience(self.timeout, others.clone().count());
             let mut awaited = others.map(|it| source.awaits(it, piece, patience, self.longest));
             let rests_until = if is_slow { source.rests_until() } else { now };
-            let Some(until) = awaited.try_fold(rests_until, |until, it| Some(until.max(it?))) else {
+            let Some(until) = awaited.try_fold(rests_until, |until, it| Some(until.max(it?)))
+            else {
                 continue;
             };
             if until <= now {

@@ -14,7 +14,7 @@ use crate::message::{
 use crate::protocol::Replica;
 use crate::protocol::testing::{Effect, TestNode, cluster, setup, sign};
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, NodeId, Time, Timestamp};
+use crate::types::{Decree, Digest, NodeId, Regency, Time, Timestamp};
 
 const END: Decree = Decree(4);
 
@@ -93,6 +93,37 @@ fn a_learner_does_not_wait_for_nodes_that_have_left_the_epoch() {
     learner.node.step(Input::Ahead(NodeId(0)));
     learner.node.step(Input::Tick);
     assert_eq!(learner.goes_on_with_state(), Some(false));
+}
+
+/// On a slow link, another node's certificate overtakes the leader's proposals. Nobody answers a `Fetch`.
+#[test]
+fn it_learns_from_proposals_that_arrive_after_their_certificate() {
+    let mut holder = LateLearner::new();
+    holder.learn_all();
+    let mut learner = LateLearner::new();
+    let certificate = learner.certificate(holder.node.replica.report().chain, Ending::OPEN);
+    learner.node.receive(1, Message::Certificate(certificate));
+    learner.pass(learner.t0());
+    assert_eq!(learner.node.replica.protocols.ordering.checkpoints.low, END);
+    let batch = Batch::noop(&learner.node.replica.member.scope);
+    let value = batch.value();
+    for decree in (1..=END.0).map(Decree) {
+        let pulled = Message::Pulled {
+            first: decree,
+            values: Values::new(&value.0.0).unwrap(),
+        };
+        let proposal = Message::Propose {
+            regency: Regency(0),
+            decree,
+            value,
+            seal: None,
+            body: batch.body().clone(),
+        };
+        learner.node.receive(1, pulled);
+        learner.node.receive(0, proposal);
+        learner.node.step(Input::Tick);
+    }
+    assert_eq!(learner.node.replica.report().learned, END);
 }
 
 /// Node 2 of three in mode `crash`. It counts its pulls, and nobody answers them.
