@@ -10,8 +10,6 @@ use twostep_engine::types::{Decree, NodeId};
 pub(super) struct Traffic {
     /// For each decree: the bytes of all bodies up to it.
     ordered: Vec<u64>,
-    /// The newest decree when the leader last changed.
-    before_change: u64,
     /// The bytes of whole bodies that each node has received, also in a repair.
     received: BTreeMap<NodeId, u64>,
     /// What each node has last told its peers.
@@ -23,20 +21,13 @@ impl Traffic {
         self.ordered.push(self.ordered_bytes() + body_bytes as u64);
     }
 
-    pub fn on_leader_change(&mut self) {
-        self.before_change = self.ordered.len() as u64;
-    }
-
-    /// Shards do not count, because they are longer than their body by design. Nor do the decrees that a
-    /// new leader proposes again: all nodes get these, whatever they lack.
+    /// Shards do not count, because they are longer than their body by design.
     pub fn on_message(&mut self, node: NodeId, message: &Message<'_>) {
-        let (decree, body, uncounted) = match message {
-            Message::Propose { decree, body, .. } => (decree, body, self.before_change),
-            // A probe of the link has the decree 0.
-            Message::Fetched { decree, body, .. } => (decree, body, 0),
-            _ => return,
-        };
-        if decree.0 > uncounted {
+        // A probe of the link has the decree 0.
+        if let Message::Propose { decree, body, .. } | Message::Fetched { decree, body, .. } =
+            message
+            && *decree > Decree::NONE
+        {
             self.on_received(node, body.len());
         }
     }

@@ -280,8 +280,8 @@ impl World<'_> {
     fn observe(&mut self, node: NodeId, event: Event) -> Result<(), Finding> {
         let host = &mut self.nodes[node];
         match event {
-            Event::Regency { regency } if self.regencies.insert(regency) => {
-                self.traffic.on_leader_change();
+            Event::Regency { regency } => {
+                self.regencies.insert(regency);
             }
             Event::Timeout { timeout } => host.timeout = timeout,
             Event::Rejoined { .. } => host.faulty = false,

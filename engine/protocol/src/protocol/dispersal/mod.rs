@@ -102,6 +102,12 @@ impl SubProtocols {
     /// As leader: sends a proposal for the first time.
     pub(super) fn send_proposal(&mut self, proposal: &Proposal, turn: &mut Turn<'_>) {
         let (member, body) = (turn.member, proposal.batch.body());
+        let holders = self.ordering.holders(proposal.decree, member);
+        if !holders.is_empty() {
+            turn.send(holders, &proposal.without_body());
+            turn.repeat_proposal(receivers(turn).minus(holders), proposal);
+            return;
+        }
         let code = ErasureCode::new(member, member.me).filter(|code| {
             member.tuning.sends_shards && saves(*code, body.len(), &member.configuration)
         });

@@ -26,7 +26,9 @@ use crate::protocol::round_trips::RoundTrips;
 use crate::protocol::window::Window;
 use crate::timing::pacer::{BATCHES_MAX, Pacer, Room};
 use crate::timing::retransmission::{Earliest, Pace, Resend};
-use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Time, Timestamp, Value, earlier};
+use crate::types::{
+    ClientId, Decree, Digest, NodeSet, Seq, SessionId, Time, Timestamp, Value, earlier,
+};
 
 const SEEN_MAX: usize = 16_384;
 /// All copies that are retransmitted at once have no more bytes than the window, or than this.
@@ -74,6 +76,8 @@ struct OpenProposal {
     batch: Batch,
     /// Whether an earlier leader may have proposed the same.
     again: bool,
+    /// The acceptors that have reported a vote for this value.
+    reporters: NodeSet,
     sent_at: Time,
     resend: Resend,
 }
@@ -371,6 +375,19 @@ impl Proposer {
         }
     }
 
+    /// These acceptors have reported a vote for the value that it proposes again.
+    pub(crate) fn note_reporters(&mut self, decree: Decree, reporters: NodeSet) {
+        if let Some(open) = self.proposals.entry_mut(decree) {
+            open.reporters = reporters;
+        }
+    }
+
+    /// Empty unless the plan binds this decree.
+    pub(crate) fn reporters(&self, decree: Decree) -> NodeSet {
+        let open = self.proposals.entry(decree);
+        open.map_or(NodeSet::EMPTY, |open| open.reporters)
+    }
+
     /// Whether all need this proposal. What an earlier leader sent is not needed if n_l − f learners
     /// acknowledged it: the others pull it.
     pub fn is_needed(&self, decree: Decree, acknowledged: Decree) -> bool {
@@ -396,6 +413,7 @@ impl Proposer {
             *slot = Some(OpenProposal {
                 batch,
                 again: false,
+                reporters: NodeSet::EMPTY,
                 sent_at: Time(0),
                 resend: Resend::default(),
             });

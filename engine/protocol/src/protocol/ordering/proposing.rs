@@ -1,5 +1,6 @@
 //! From waiting bundles to proposals: what a leader does in the steady state.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::__private::Rule;
@@ -145,6 +146,13 @@ impl Ordering {
         if proposer.deadline().is_none_or(|at| at > turn.now) {
             return overdue;
         }
+        let open = proposer.proposals().map(|(decree, _)| decree);
+        let bound = Vec::from_iter(open.take_while(|decree| *decree <= proposer.began_above()));
+        let holders: BTreeMap<Decree, NodeSet> = bound
+            .into_iter()
+            .map(|decree| (decree, self.holders(decree, turn.member)))
+            .collect();
+        let proposer = self.proposer.as_mut().expect("it has proposals");
         let (acks, acceptors, regency) = (&self.acks, turn.member.acceptors(), self.regency);
         let held = acks.held_by(turn.member.quorums().ack);
         let done = held.max(self.checkpoints.low);
@@ -166,6 +174,8 @@ impl Ordering {
                 }
                 // A voter holds the body, and repeats its vote by itself.
                 receivers = receivers.minus(voters);
+                // A holder asks for a bound proposal that it lacks.
+                receivers = receivers.minus(holders.get(&decree).copied().unwrap_or_default());
                 let payload = Payload::proposal(proposal.vote());
                 awaiting = turn.peers.in_flight.awaiting(receivers, payload);
             }
@@ -173,6 +183,19 @@ impl Ordering {
             receivers.minus(awaiting).len()
         });
         overdue
+    }
+
+    /// Mode `lean`: the other acceptors that say they hold the body of a bound decree. One that lacks
+    /// it asks for it. In other modes an acceptor votes only for a proposal with its body.
+    pub(crate) fn holders(&self, decree: Decree, member: &Member) -> NodeSet {
+        let proposer = self.proposer.as_ref().filter(|_| member.is_lean());
+        let reporters = proposer.map_or(NodeSet::EMPTY, |it| it.reporters(decree));
+        if reporters.is_empty() {
+            return reporters;
+        }
+        let holders = reporters.union(member.learners().minus(self.acks.lacking(decree)));
+        let others = member.acceptors().minus(NodeSet::one(member.me));
+        others.minus(others.minus(holders))
     }
 
     /// Mode `lean`: an acceptor lacks a proposal that the plan binds. It cannot vote in this

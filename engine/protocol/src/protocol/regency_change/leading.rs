@@ -13,7 +13,7 @@ use crate::protocol::outbox::PendingSend;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::new_leader::{Gathering, Stage};
 use crate::protocol::regency_change::unordered_retries::Lookup;
-use crate::protocol::regency_change::voucher::{CheckedReport, Plan};
+use crate::protocol::regency_change::voucher::{CheckedReport, Plan, bound};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Party, Regency, Value};
 
@@ -199,6 +199,9 @@ impl RegencyChange {
             ordering.propose(decree, batch, Duration::ZERO, turn);
         }
         if let Some(proposer) = &mut ordering.proposer {
+            for (decree, _, reporters) in bound(&plan, gathering.reports()) {
+                proposer.note_reporters(decree, reporters);
+            }
             proposer.begin(plan.top.max(low));
         }
         self.hand_overs.on_lead(plan.top.max(low));
