@@ -58,6 +58,7 @@ pub(crate) mod quota;
 mod quota_watch;
 mod read_ahead;
 mod reads;
+mod receipts;
 mod repeats;
 pub(crate) mod saved_state;
 mod sender;

@@ -42,6 +42,10 @@ pub(super) struct Call {
     pub(super) since: Time,
     /// When it was retried before its time-out. None again once the answer is late.
     pub(super) hurried_at: Option<Time>,
+    /// When a receipt showed that its first copy had arrived. Only a large call asks for one.
+    pub(super) arrived_at: Option<Time>,
+    /// Whether its first copy is known to be useless, so that nothing waits for its arrival.
+    pub(super) is_void: bool,
     /// When the call ends without an answer.
     pub(super) deadline: Time,
     /// When the client sends it to all nodes.

@@ -70,7 +70,7 @@ impl ClientCore {
             } => {
                 if self.dates.on_objection(from, now) {
                     self.retransmit_all(now);
-                } else if from == self.leader() {
+                } else if from == self.leader() || Some(from) == self.first_hop() {
                     self.retransmit_where(now, |call| call.sent == 1);
                 }
             }
@@ -297,6 +297,7 @@ impl ClientCore {
         let committed = |reply| CallOutcome::Committed { decree, reply };
         match reply.outcome {
             Outcome::Executed(bytes) => {
+                self.receipts.on_reply(bytes.len(), now);
                 self.flights = (self.flights.0 + 1, self.flights.1 + now.since(call.since));
                 fx.done(handle, call.token, committed(Some(bytes)));
                 self.resolve(at, true);

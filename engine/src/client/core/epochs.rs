@@ -31,6 +31,7 @@ impl ClientCore {
             dates,
             matching,
             tentative,
+            receipts,
             request_bytes_max,
             reply_bytes_max,
             ..
@@ -46,6 +47,7 @@ impl ClientCore {
         (self.scope, self.sender) = (scope, sender);
         (self.learners, self.proposers, self.contacts) = (learners, proposers, contacts);
         self.needed_links = needed_links;
+        self.receipts = receipts;
         (self.reply_quorum, self.links) = (reply_quorum, NodeSet::EMPTY);
         (self.belief, self.newest) = (belief, newest);
         (self.matching, self.tentative) = (matching, tentative);

@@ -41,7 +41,8 @@ impl ClientCore {
                 break;
             }
             let call = &mut self.sessions[index].calls[place];
-            (call.hurried_at, call.due) = (Some(now), now);
+            call.hurried_at = Some(now);
+            call.due = call.due.min(now);
             hurried.add(call.bytes().len());
             if call.sent == 0 && call.kind == RequestKind::Admin {
                 // The next batch of a producer would pass this one at the leader, and be refused.

@@ -14,6 +14,7 @@
 //! | `Grant` of the leader | has at most this much in flight |
 //! | `WantSignature` for a bundle sent with tags | sends the signature. If the leader asks, it signs all bundles until the leader changes, and retransmits what it had sent with tags |
 //! | time-out of a call | retransmits it, *signed*, to all proposers and learners, at growing intervals |
+//! | a large call, reply or retry may still wait on the links | holds retries back until receipts show otherwise (`holding.rs`) |
 //! | no link to the leader | signs new bundles, and sends them through another proposer |
 //! | a slow call | retries some calls early, so that the nodes judge the leader (`hurry.rs`) |
 //! | the link to the leader ends | retransmits all calls at once |
@@ -29,6 +30,7 @@
 mod answers;
 mod claiming;
 mod epochs;
+mod holding;
 mod hurrying;
 mod reading;
 mod retries;
@@ -50,6 +52,7 @@ use super::belief::Belief;
 use super::dates::Dates;
 use super::hurry::Hurry;
 use super::matching::Matching;
+use super::receipts::Receipts;
 use super::sender::Sender;
 use super::session::{Session, State};
 use super::setup::{ClientSetup, ClientTuning};
@@ -163,6 +166,9 @@ pub struct ClientCore {
     reads: Reads,
     retry_time: RetryTime,
     hurry: Hurry,
+    receipts: Receipts,
+    /// Whether the last sweep held a retry back.
+    awaits_receipts: bool,
     counters: ClientCounters,
     /// Of all executed calls: their number, and their time from the first copy to the answer.
     pub(crate) flights: (u64, Duration),
@@ -237,6 +243,8 @@ impl ClientCore {
             reads: Reads::new(mix(seed), &tuning),
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
             hurry: Hurry::new(tuning.retry),
+            receipts: Receipts::new(&configuration, &tuning),
+            awaits_receipts: false,
             counters: ClientCounters::default(),
             flights: (0, Duration::ZERO),
             sender: Sender::new(configuration, identity, keys, client, &tuning),
@@ -315,6 +323,7 @@ impl ClientCore {
     pub fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
         self.claims.nodes.insert(node);
+        self.receipts.on_link_up(node);
     }
 
     /// The host has lost its link to `node`. If new calls went there, the client sends its calls to

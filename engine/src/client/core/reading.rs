@@ -66,6 +66,12 @@ impl Reads {
         self.under_way.len()
     }
 
+    /// A number that no other question has.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
     /// Later reads are answered from states with this decree.
     pub(super) fn saw(&mut self, decree: Decree) {
         self.floor = self.floor.max(decree);
@@ -137,9 +143,9 @@ impl ClientCore {
             Freshness::After(decree) => (false, floor.max(decree)),
             Freshness::Fresh => (true, floor),
         };
-        self.reads.last += 1;
+        let number = self.reads.next_number();
         let read = Read::new(token, question, fresh, floor, now..now + wait);
-        self.reads.under_way.insert(self.reads.last, read);
+        self.reads.under_way.insert(number, read);
         Ok(())
     }
 
@@ -262,6 +268,8 @@ impl ClientCore {
         } else if let Some(read) = self.reads.under_way.get_mut(&number) {
             read.on_frontier(from, decree);
             self.end_if_agreed(now, number, fx);
+        } else {
+            self.on_receipt(from, number, now);
         }
     }
 

@@ -17,7 +17,13 @@ pub(super) const TIMEOUTS_MAX: u32 = 4;
 impl ClientCore {
     /// Ends the calls past their deadline, and retransmits those that are due.
     pub(super) fn sweep(&mut self, now: Time, fx: &mut dyn ClientEffects) {
-        let targets = self.contacts.minus(self.contacts.minus(self.links));
+        let linked = self.linked(self.contacts);
+        let stragglers = self.receipts.stragglers(linked, now);
+        let targets = linked.minus(stragglers);
+        let confirmed = self.receipts.confirmed_by(linked);
+        // The time up to which some retry needs receipts, and the bytes of those that leave.
+        let mut awaited = None;
+        let mut retried = 0;
         let serves = self.first_hop().is_some()
             && !self.pacer.window.is_empty()
             && self.retry_time.timeouts() < TIMEOUTS_MAX;
@@ -31,6 +37,7 @@ impl ClientCore {
         for index in (start..self.sessions.len()).chain(0..start) {
             let session = u32::try_from(index).expect("below sessions_max");
             for place in self.sessions[index].in_order(self.sessions[index].active) {
+                self.note_arrival(CallPlace { session, place }, now);
                 let call = &self.sessions[index].calls[place];
                 let end = self.end_of(call);
                 if end <= now {
@@ -40,6 +47,12 @@ impl ClientCore {
                 let due = self.due(call, serves, now);
                 if due > now {
                     self.sweep_at = earlier(self.sweep_at, Some(due.min(end)));
+                    continue;
+                }
+                if let Some(time) = self.lacks_receipts(call, confirmed, now) {
+                    awaited = awaited.max(Some(time));
+                    let until = Some(self.first_copy_awaited_until(call)).filter(|at| *at > now);
+                    self.sweep_at = earlier(self.sweep_at, earlier(until, Some(end)));
                     continue;
                 }
                 let len = request_bytes(call.bytes().len());
@@ -64,7 +77,9 @@ impl ClientCore {
                         }
                     }
                     // A hurried call joins a queue that the time-out has not measured.
-                    let copies = call.sent + 2 * u32::from(call.hurried_at == Some(now));
+                    let is_hurried = call.hurried_at.is_some() && call.sent <= 1;
+                    let copies = call.sent + 2 * u32::from(is_hurried);
+                    retried += len;
                     call.due = now + self.retry_time.wait_after(copies);
                     *unsent &= !(1 << place);
                     let first = call.sent == 0;
@@ -96,6 +111,14 @@ impl ClientCore {
             self.on_bundle_sent(fresh, self.is_window_blocked, now);
         }
         self.counters.retries += self.sender.send_all(true, targets, fx);
+        let floods = retried > 0 && self.receipts.on_retried(retried, now);
+        // The question to a straggler may be lost.
+        let has_skipped = retried > 0 && !stragglers.is_empty();
+        if floods || has_skipped || awaited.is_some_and(|it| self.receipts.asks_at(it) <= now) {
+            self.ask_for_receipts(linked, now, fx);
+        }
+        self.awaits_receipts = awaited.is_some();
+        self.sweep_at = earlier(self.sweep_at, awaited.map(|it| self.receipts.asks_at(it)));
     }
 
     /// When a call ends without an answer. One that was never sent ends while it is sure to have had no
@@ -117,6 +140,12 @@ impl ClientCore {
         let retry = self.tuning.retry;
         // The client obeys a busy leader for at most one time-out, because the leader may lie.
         let due = call.due.max(self.pacer.held_until().min(call.due + retry));
+        let due = match call.arrived_at {
+            Some(at) => {
+                due.max((at + self.retry_time.wait()).min(self.first_copy_awaited_until(call)))
+            }
+            None => due,
+        };
         if call.sent == 0 && serves {
             // The calls in flight show whether the leader serves.
             return due.max(now + retry);
@@ -154,7 +183,10 @@ impl ClientCore {
         for session in &mut self.sessions {
             for place in session.in_order(session.active & !session.unsent) {
                 if is_meant(&session.calls[place]) {
-                    session.calls[place].due = now;
+                    let call = &mut session.calls[place];
+                    // A later time would need new receipts, so a liar could hold the retry back for ever.
+                    call.due = call.due.min(now);
+                    call.is_void = true;
                 }
             }
         }

@@ -158,6 +158,8 @@ impl ClientCore {
                 let call = &mut session.calls[place];
                 (call.bundle, call.since) = (self.next_bundle, now);
                 call.due = due;
+                call.arrived_at = None;
+                call.is_void = false;
             }
             session.listed = false;
             self.fresh.pop_front();

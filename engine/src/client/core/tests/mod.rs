@@ -21,6 +21,7 @@ mod pipelines;
 mod quotas;
 mod reads;
 mod retries;
+mod slow_link;
 mod tentative;
 
 const SEED: u64 = 42;
@@ -64,6 +65,8 @@ struct Sink {
     /// The signatures for single bundles, with their receivers.
     signed: Vec<(Vec<u16>, Digest)>,
     queries: Vec<SentQuery>,
+    /// The number of the newest question for frontiers.
+    asked: Option<u64>,
     /// The receivers of each claim of the session.
     claims: Vec<Vec<u16>>,
     ended: Vec<(u64, Ended)>,
@@ -104,7 +107,10 @@ impl ClientEffects for Sink {
             Message::Query { floor, fresh, .. } => {
                 return self.queries.push((nodes(), Some((floor.0, *fresh))));
             }
-            Message::AskFrontier { .. } => return self.queries.push((nodes(), None)),
+            Message::AskFrontier { number } => {
+                self.asked = Some(*number);
+                return self.queries.push((nodes(), None));
+            }
             _ => {}
         }
         let Message::Submit { retry, bundle, .. } = message else {
@@ -217,6 +223,7 @@ impl TestClient {
             digest: Digest::ZERO,
             signed: Vec::new(),
             queries: Vec::new(),
+            asked: None,
             claims: Vec::new(),
             ended: Vec::new(),
         };

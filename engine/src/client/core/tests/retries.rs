@@ -350,6 +350,11 @@ fn a_leader_that_ignores_first_copies_does_not_hold_all_other_calls_back() {
             let reply = entry(sent.session, sent.seq, 9, Outcome::Executed(b"1"));
             client.receive_replies(&[0, 1], &reply);
         }
+        // All nodes but the leader give receipts.
+        if let Some(number) = client.sink.asked.take() {
+            let decree = Decree(9);
+            (1..4).for_each(|node| client.receive(node, &Message::Frontier { number, decree }));
+        }
     }
     let ended = client.ended();
     assert_eq!(ended.len(), 8 * 60);

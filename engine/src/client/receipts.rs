@@ -1,0 +1,183 @@
+//! What may still wait on the links of a client (clients.md section 5.2, "Receipts").
+//!
+//! A timer cannot tell a lost call from one that waits on a slow link. But a link keeps its order. So an
+//! acceptor's answer to a small question, its *receipt*, shows that all earlier messages in both directions
+//! have arrived or are lost. The question is `AskFrontier`, because nodes of all releases answer it.
+//!
+//! *Cost.* Nothing while answers come in time.
+//!
+//! *Bounds.* [`QUESTIONS_MAX`] questions. The receipts of older ones do not count.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::setup::ClientTuning;
+use crate::configuration::Configuration;
+use crate::types::{NodeId, NodeSet, Time};
+
+/// Fewer bytes cost less than the round trip that a receipt would add to their retry.
+pub(super) const LARGE_BYTES: usize = 16 << 10;
+
+const QUESTIONS_MAX: usize = 1024;
+const DELAYS_MAX: usize = 64;
+/// The client asks at most this often in each `retry`.
+const QUESTIONS_PER_RETRY: u32 = 8;
+/// The client waits this many times `retry_max` for a receipt, because an acceptor that has lost its disk
+/// gives none.
+const PATIENCE: u32 = 4;
+
+#[derive(Debug)]
+pub(super) struct Receipts {
+    retry: Duration,
+    patience: Duration,
+    /// The nodes that give receipts, and how many of them may stay silent.
+    acceptors: NodeSet,
+    f: usize,
+    /// By node.
+    links: Vec<Link>,
+    /// The numbers of the questions, with their times. Both ascend.
+    questions: VecDeque<(u64, Time)>,
+    /// How long the receipts of all but f nodes have lately taken.
+    delays: VecDeque<Duration>,
+    /// The bytes of recent retries that no question has followed, and when the last one left.
+    retried: (usize, Time),
+    /// When the newest large amount of retries left.
+    flooded_at: Option<Time>,
+    large_reply_at: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Link {
+    /// When the newest question left that has a receipt.
+    confirmed: Option<Time>,
+    /// Since when the node owes a receipt without giving any.
+    owes_since: Option<Time>,
+}
+
+impl Receipts {
+    pub fn new(configuration: &Configuration, tuning: &ClientTuning) -> Receipts {
+        Receipts {
+            retry: tuning.retry,
+            patience: tuning.retry_max.saturating_mul(PATIENCE),
+            acceptors: configuration.acceptors(),
+            f: configuration.f(),
+            links: vec![Link::default(); configuration.members().len()],
+            questions: VecDeque::new(),
+            delays: VecDeque::new(),
+            retried: (0, Time(0)),
+            flooded_at: None,
+            large_reply_at: None,
+        }
+    }
+
+    /// Those of `nodes` that give receipts.
+    pub fn givers(&self, nodes: NodeSet) -> NodeSet {
+        nodes.minus(nodes.minus(self.acceptors))
+    }
+
+    pub fn gives(&self, node: NodeId) -> bool {
+        self.acceptors.contains(node)
+    }
+
+    /// Whether this node has answered a question that left after `time`.
+    pub fn has_passed(&self, node: NodeId, time: Time) -> bool {
+        self.links[usize::from(node.0)].confirmed > Some(time)
+    }
+
+    /// The time up to which all but f of `nodes` have given receipts. None if they need give none.
+    pub fn confirmed_by(&self, nodes: NodeSet) -> Option<Time> {
+        let confirmed = |node: NodeId| self.links[usize::from(node.0)].confirmed;
+        let mut times = Vec::from_iter(self.givers(nodes).iter().map(confirmed));
+        times.sort_unstable();
+        times.get(self.f).map(|time| time.unwrap_or(Time(0)))
+    }
+
+    /// The time up to which a retry needs receipts, if any. `sent`: the length of its call and when that
+    /// became due, unless it was never sent.
+    pub fn needed_for(&self, sent: Option<(usize, Time)>, now: Time) -> Option<Time> {
+        let is_recent = |at: &Time| now < *at + self.patience;
+        let has_large_replies = self.large_reply_at.as_ref().is_some_and(is_recent);
+        let large = sent.filter(|(bytes, _)| *bytes >= LARGE_BYTES || has_large_replies);
+        large
+            .map(|(_, due)| due)
+            .max(self.flooded_at)
+            .filter(is_recent)
+    }
+
+    /// Those of `nodes` whose receipt is overdue, so that a retry would only join a queue. At most f.
+    pub fn stragglers(&self, nodes: NodeSet, now: Time) -> NodeSet {
+        let straggles = |node: &NodeId| {
+            let since = self.links[usize::from(node.0)].owes_since;
+            since.is_some_and(|at| (self.retry..self.patience).contains(&now.since(at)))
+        };
+        nodes.iter().filter(straggles).take(self.f).collect()
+    }
+
+    /// When to ask for the receipts up to `time`. A question may be lost, so it is repeated.
+    pub fn asks_at(&self, time: Time) -> Time {
+        match self.questions.back() {
+            Some((_, at)) if *at >= time => *at + self.retry,
+            Some((_, at)) => *at + self.retry / QUESTIONS_PER_RETRY,
+            None => time,
+        }
+    }
+
+    pub fn on_asked(&mut self, nodes: NodeSet, number: u64, now: Time) {
+        if self.questions.len() == QUESTIONS_MAX {
+            self.questions.pop_front();
+        }
+        self.questions.push_back((number, now));
+        for node in nodes.iter() {
+            let link = &mut self.links[usize::from(node.0)];
+            link.owes_since.get_or_insert(now);
+        }
+    }
+
+    /// Returns whether this answer of an acceptor is a new receipt.
+    pub fn on_answer(&mut self, node: NodeId, number: u64, now: Time) -> bool {
+        let Ok(place) = self.questions.binary_search_by_key(&number, |it| it.0) else {
+            return false;
+        };
+        let asked_at = Some(self.questions[place].1);
+        let link = &mut self.links[usize::from(node.0)];
+        link.owes_since = (place + 1 < self.questions.len()).then_some(now);
+        let is_new = link.confirmed < asked_at;
+        link.confirmed = link.confirmed.max(asked_at);
+        is_new
+    }
+
+    /// The receipts of all but f nodes took this long. Returns whether they have waited in a long queue.
+    pub fn on_confirmed(&mut self, took: Duration) -> bool {
+        if self.delays.len() == DELAYS_MAX {
+            self.delays.pop_front();
+        }
+        self.delays.push_back(took);
+        let mut delays = self.delays.iter();
+        delays.any(|delay| took > *delay + self.retry / 4)
+    }
+
+    /// The questions on the old link are lost.
+    pub fn on_link_up(&mut self, node: NodeId) {
+        if let Some(link) = self.links.get_mut(usize::from(node.0)) {
+            link.owes_since = None;
+        }
+    }
+
+    /// Retries of this length have left. Returns whether later ones wait for their receipts.
+    pub fn on_retried(&mut self, bytes: usize, now: Time) -> bool {
+        let (before, at) = self.retried;
+        let total = bytes + before * usize::from(now.since(at) < self.retry);
+        let floods = total >= LARGE_BYTES;
+        self.retried = (if floods { 0 } else { total }, now);
+        if floods {
+            self.flooded_at = Some(now);
+        }
+        floods
+    }
+
+    pub fn on_reply(&mut self, bytes: usize, now: Time) {
+        if bytes >= LARGE_BYTES {
+            self.large_reply_at = Some(now);
+        }
+    }
+}
