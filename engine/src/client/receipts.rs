@@ -33,8 +33,8 @@ pub(super) struct Receipts {
     /// The nodes that give receipts, and how many of them may stay silent.
     acceptors: NodeSet,
     f: usize,
-    /// By node.
-    links: Vec<Link>,
+    /// By node: when the newest question left that has its receipt.
+    confirmed: Vec<Option<Time>>,
     /// The numbers of the questions, with their times. Both ascend.
     questions: VecDeque<(u64, Time)>,
     /// How long the receipts of all but f nodes have lately taken.
@@ -46,14 +46,6 @@ pub(super) struct Receipts {
     large_reply_at: Option<Time>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Link {
-    /// When the newest question left that has a receipt.
-    confirmed: Option<Time>,
-    /// Since when the node owes a receipt without giving any.
-    owes_since: Option<Time>,
-}
-
 impl Receipts {
     pub fn new(configuration: &Configuration, tuning: &ClientTuning) -> Receipts {
         Receipts {
@@ -61,7 +53,7 @@ impl Receipts {
             patience: tuning.retry_max.saturating_mul(PATIENCE),
             acceptors: configuration.acceptors(),
             f: configuration.f(),
-            links: vec![Link::default(); configuration.members().len()],
+            confirmed: vec![None; configuration.members().len()],
             questions: VecDeque::new(),
             delays: VecDeque::new(),
             retried: (0, Time(0)),
@@ -81,12 +73,12 @@ impl Receipts {
 
     /// Whether this node has answered a question that left after `time`.
     pub fn has_passed(&self, node: NodeId, time: Time) -> bool {
-        self.links[usize::from(node.0)].confirmed > Some(time)
+        self.confirmed[usize::from(node.0)] > Some(time)
     }
 
     /// The time up to which all but f of `nodes` have given receipts. None if they need give none.
     pub fn confirmed_by(&self, nodes: NodeSet) -> Option<Time> {
-        let confirmed = |node: NodeId| self.links[usize::from(node.0)].confirmed;
+        let confirmed = |node: NodeId| self.confirmed[usize::from(node.0)];
         let mut times = Vec::from_iter(self.givers(nodes).iter().map(confirmed));
         times.sort_unstable();
         times.get(self.f).map(|time| time.unwrap_or(Time(0)))
@@ -104,15 +96,6 @@ impl Receipts {
             .filter(is_recent)
     }
 
-    /// Those of `nodes` whose receipt is overdue, so that a retry would only join a queue. At most f.
-    pub fn stragglers(&self, nodes: NodeSet, now: Time) -> NodeSet {
-        let straggles = |node: &NodeId| {
-            let since = self.links[usize::from(node.0)].owes_since;
-            since.is_some_and(|at| (self.retry..self.patience).contains(&now.since(at)))
-        };
-        nodes.iter().filter(straggles).take(self.f).collect()
-    }
-
     /// When to ask for the receipts up to `time`. A question may be lost, so it is repeated.
     pub fn asks_at(&self, time: Time) -> Time {
         match self.questions.back() {
@@ -122,27 +105,22 @@ impl Receipts {
         }
     }
 
-    pub fn on_asked(&mut self, nodes: NodeSet, number: u64, now: Time) {
+    pub fn on_asked(&mut self, number: u64, now: Time) {
         if self.questions.len() == QUESTIONS_MAX {
             self.questions.pop_front();
         }
         self.questions.push_back((number, now));
-        for node in nodes.iter() {
-            let link = &mut self.links[usize::from(node.0)];
-            link.owes_since.get_or_insert(now);
-        }
     }
 
     /// Returns whether this answer of an acceptor is a new receipt.
-    pub fn on_answer(&mut self, node: NodeId, number: u64, now: Time) -> bool {
+    pub fn on_answer(&mut self, node: NodeId, number: u64) -> bool {
         let Ok(place) = self.questions.binary_search_by_key(&number, |it| it.0) else {
             return false;
         };
         let asked_at = Some(self.questions[place].1);
-        let link = &mut self.links[usize::from(node.0)];
-        link.owes_since = (place + 1 < self.questions.len()).then_some(now);
-        let is_new = link.confirmed < asked_at;
-        link.confirmed = link.confirmed.max(asked_at);
+        let confirmed = &mut self.confirmed[usize::from(node.0)];
+        let is_new = *confirmed < asked_at;
+        *confirmed = asked_at.max(*confirmed);
         is_new
     }
 
@@ -154,13 +132,6 @@ impl Receipts {
         self.delays.push_back(took);
         let mut delays = self.delays.iter();
         delays.any(|delay| took > *delay + self.retry / 4)
-    }
-
-    /// The questions on the old link are lost.
-    pub fn on_link_up(&mut self, node: NodeId) {
-        if let Some(link) = self.links.get_mut(usize::from(node.0)) {
-            link.owes_since = None;
-        }
     }
 
     /// Retries of this length have left. Returns whether later ones wait for their receipts.

@@ -68,7 +68,7 @@ impl ClientCore {
         let nodes = self.receipts.givers(nodes);
         if !nodes.is_empty() {
             let number = self.reads.next_number();
-            self.receipts.on_asked(nodes, number, now);
+            self.receipts.on_asked(number, now);
             fx.send(nodes, &Message::AskFrontier { number });
         }
     }
@@ -76,7 +76,7 @@ impl ClientCore {
     pub(super) fn on_receipt(&mut self, from: NodeId, number: u64, now: Time) {
         let linked = self.linked(self.contacts);
         let before = self.receipts.confirmed_by(linked);
-        if !self.receipts.on_answer(from, number, now) {
+        if !self.receipts.on_answer(from, number) {
             return;
         }
         if self.awaits_receipts {

@@ -323,7 +323,6 @@ impl ClientCore {
     pub fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
         self.claims.nodes.insert(node);
-        self.receipts.on_link_up(node);
     }
 
     /// The host has lost its link to `node`. If new calls went there, the client sends its calls to

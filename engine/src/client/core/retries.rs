@@ -17,10 +17,8 @@ pub(super) const TIMEOUTS_MAX: u32 = 4;
 impl ClientCore {
     /// Ends the calls past their deadline, and retransmits those that are due.
     pub(super) fn sweep(&mut self, now: Time, fx: &mut dyn ClientEffects) {
-        let linked = self.linked(self.contacts);
-        let stragglers = self.receipts.stragglers(linked, now);
-        let targets = linked.minus(stragglers);
-        let confirmed = self.receipts.confirmed_by(linked);
+        let targets = self.linked(self.contacts);
+        let confirmed = self.receipts.confirmed_by(targets);
         // The time up to which some retry needs receipts, and the bytes of those that leave.
         let mut awaited = None;
         let mut retried = 0;
@@ -112,10 +110,8 @@ impl ClientCore {
         }
         self.counters.retries += self.sender.send_all(true, targets, fx);
         let floods = retried > 0 && self.receipts.on_retried(retried, now);
-        // The question to a straggler may be lost.
-        let has_skipped = retried > 0 && !stragglers.is_empty();
-        if floods || has_skipped || awaited.is_some_and(|it| self.receipts.asks_at(it) <= now) {
-            self.ask_for_receipts(linked, now, fx);
+        if floods || awaited.is_some_and(|it| self.receipts.asks_at(it) <= now) {
+            self.ask_for_receipts(targets, now, fx);
         }
         self.awaits_receipts = awaited.is_some();
         self.sweep_at = earlier(self.sweep_at, awaited.map(|it| self.receipts.asks_at(it)));

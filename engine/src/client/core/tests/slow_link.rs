@@ -230,7 +230,7 @@ fn no_liar_holds_a_large_call_back_for_longer_than_a_hurry() {
             "{:?}",
             first.at.since(began)
         );
-        assert_eq!(first.to.union(scene.links.silent).len(), NODES);
+        assert_eq!(first.to.len(), NODES);
     }
 }
 
