@@ -193,7 +193,8 @@ fn flood(restriction: Option<Restriction>, kinds: &[Junk], routes: &[Route]) {
     let row = |rate| limit + forgiven(rate, began, &world) + cost.earned;
     // A number that another bundle has taken makes a replay of any request.
     let mut most = row(ALLOWANCES.replayed_bytes_per_s);
-    if kinds.contains(&Junk::Refused) {
+    // A client without room is refused whatever its sequence.
+    if kinds.contains(&Junk::Refused) || kinds.contains(&Junk::Gap) && restriction.is_some() {
         most += row(ALLOWANCES.refused_bytes_per_s);
     }
     if kinds.contains(&Junk::Control) {

@@ -1,6 +1,5 @@
 //! The requests of an admin or a new node. After any failure, the newest one is sent again.
 
-use twostep_engine::__private::mark_if;
 use twostep_engine::client::{SessionHandle, call_history};
 use twostep_engine::types::Time;
 
@@ -35,10 +34,34 @@ impl SimClient {
     pub(super) fn end_change(&mut self, token: u64, end: &call_history::End) {
         self.changes.remove(&token);
         if !matches!(end, call_history::End::Committed { .. }) {
-            mark_if("older of two unanswered changes not repeated", || {
-                self.change.is_none() && self.changes.last() > Some(&token)
-            });
             self.repeat_change();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use twostep_engine::configuration::Limits;
+    use twostep_engine::quorum::FaultModel;
+    use twostep_net::pool::Pool;
+
+    use super::*;
+    use crate::scenario::Scenario;
+    use crate::testing::six_nodes;
+    use crate::topology::Topology;
+
+    #[test]
+    fn the_admin_repeats_the_newer_of_two_unanswered_changes() {
+        let load = Scenario::unit(FaultModel::Fab, 1, Topology::Shared, 1000).clients;
+        let cluster = Arc::new(six_nodes(Limits::default()));
+        let mut admin = SimClient::new(&cluster, load, 0, None, &Pool::default(), 1);
+        admin.changes.extend([1, 2]);
+        admin.last_change = Some(b"newer".to_vec());
+        for token in [1, 2] {
+            admin.end_change(token, &call_history::End::Unknown);
+            assert_eq!(admin.change.as_deref(), Some(&b"newer"[..]));
         }
     }
 }

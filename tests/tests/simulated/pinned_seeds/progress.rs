@@ -1,5 +1,9 @@
 //! Seeds in which the product or the simulator stalled, or a judge reported a false stall.
 
+use twostep_engine::__private::record_marks;
+use twostep_sim::__private::draw_mixed;
+use twostep_sim::scenario::Mix;
+
 use super::{is_clean_and_marks, is_clean_and_reaches};
 
 /// It guards no fix. Fewer than 2 of 100 seeds draw such an order.
@@ -7,11 +11,6 @@ use super::{is_clean_and_marks, is_clean_and_reaches};
 #[ignore = "in .ci/run"]
 fn an_order_of_thousands_of_decrees_is_judged() {
     is_clean_and_reaches(89, "order of thousands of decrees");
-}
-
-#[test]
-fn the_admin_repeats_the_newer_of_two_unanswered_changes() {
-    is_clean_and_marks(270_102_448, "older of two unanswered changes not repeated");
 }
 
 #[test]
@@ -36,10 +35,14 @@ fn a_node_without_its_disk_rejoins_after_its_first_peers_have_died_or_left() {
 #[test]
 #[ignore = "in .ci/run"]
 fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
-    is_clean_and_marks(
-        270_313_016,
-        "unprovable decree not owed to the last follower",
-    );
+    // Many runs of this scenario reach the gap, so the test does not depend on one of them.
+    let reaches_gap = |seed| {
+        let drawn = draw_mixed(&Mix::default(), 270_313_016);
+        let (report, marks) = record_marks(|| drawn.run(seed));
+        assert!(report.is_clean(), "{report:?}");
+        marks.times("unprovable decree not owed to the last follower") > 0
+    };
+    assert!((0..64).any(reaches_gap));
 }
 
 /// The client asked only the leader, which had a lease but no state.

@@ -131,11 +131,11 @@ impl Source {
         }
         // Pieces differ in length, so a source that is as fast may need much longer for as many.
         let load = other.delivered - asked.delivered + longest;
-        let factor = match self.load {
-            0 => 1.0,
-            own => load.clamp(own, own * LOAD_FACTOR_MAX) as f64 / own as f64,
+        let percent = match self.load {
+            0 => 100,
+            own => load.clamp(own, own * LOAD_FACTOR_MAX) * 100 / own,
         };
-        Some(asked.at + patience.mul_f64(factor))
+        Some(asked.at + patience * u32::try_from(percent).expect("it is clamped") / 100)
     }
 
     /// When it may get room or a ping, or take over one of the requests that were just made.
