@@ -9,6 +9,7 @@
 //! | an answer comes | the window grows, or shrinks if the answer has waited in a queue |
 //! | a request is overdue | its source is *silent* until it answers again, and gets a ping. The request keeps its place in the window |
 //! | the pong comes without the piece | the request is lost, and leaves the window |
+//! | a source is asked again for a piece that it has lost | the others that were asked before it, or never, do not wait for it |
 //! | a piece is wrong | its source is silent, and gets no request for one time-out |
 //!
 //! The window and the patience of a source follow only from its own answers. So a liar takes requests
@@ -167,7 +168,9 @@ impl Sources {
             if source.owes(piece) || is_slow && !source.is_idle() {
                 continue;
             }
-            let others = self.sources.values().filter(|other| other.owes(piece));
+            // Otherwise nodes that lack the piece, and are asked again and again, would hold up its holder.
+            let others = self.sources.values();
+            let others = others.filter(|it| it.owes(piece) && !it.has_lost_since(source, piece));
             let patience = source.patience(self.timeout, others.clone().count());
             let mut awaited = others.map(|it| source.awaits(it, piece, patience, self.longest));
             let rests_until = if is_slow { source.rests_until() } else { now };
@@ -184,5 +187,41 @@ impl Sources {
         let (place, node) = chosen?;
         self.turn = place + 1;
         Some(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Nodes 0 and 1 have answered fast, lack the piece, and answer pings. Node 2 has it, and was slow.
+    #[test]
+    fn fast_sources_without_a_piece_do_not_keep_its_holder_from_being_asked() {
+        let allowance = Allowance {
+            window: 1..=4,
+            rate: None,
+            timeout: MS * 10,
+            longest: 1,
+        };
+        let (mut sources, mut now) = (Sources::default(), Time(1));
+        let nodes: NodeSet = (0..3).map(NodeId).collect();
+        for (node, took) in nodes.iter().zip([MS, MS, MS * 100]) {
+            let piece = u64::from(node.0);
+            let missing = [(piece, NodeSet::one(node))].into_iter();
+            assert_eq!(sources.assign(missing, nodes, &allowance, now).len(), 1);
+            now = now + took;
+            assert!(sources.on_answer(node, piece, 1, now));
+        }
+        let asks_holder = |_: &u32| {
+            now = now + MS;
+            let requests = sources.assign([(9, nodes)].into_iter(), nodes, &allowance, now);
+            for node in sources.take_pings().iter() {
+                sources.on_pong(node, now);
+            }
+            requests.iter().any(|request| request.node == NodeId(2))
+        };
+        assert!((0..1000).find(asks_holder).is_some());
     }
 }

@@ -89,6 +89,12 @@ impl Source {
         self.owes(piece) || self.lost.contains_key(&piece)
     }
 
+    /// Whether it has lost a request for this piece that left after the last one to `other`.
+    pub fn has_lost_since(&self, other: &Source, piece: u64) -> bool {
+        let lost_at = |source: &Source| source.lost.get(&piece).map(|asked| asked.at);
+        lost_at(self) > lost_at(other)
+    }
+
     /// The end of its pause, if it counts as slow.
     pub fn rests_until(&self) -> Time {
         self.rests_until
