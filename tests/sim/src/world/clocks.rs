@@ -20,7 +20,7 @@ pub(super) struct Clocks {
     /// The least time of decrees that clients know and no correct learner has executed yet.
     least: BTreeMap<Decree, Timestamp>,
     /// Whether a clock was set back for good. Those of the clients are wrong from then on.
-    set_back: bool,
+    pub set_back: bool,
     /// Whether clocks slip now, or will.
     pub slip: bool,
     /// The nodes that got a bundle since this set was emptied. A jump of the clocks waits for one.
