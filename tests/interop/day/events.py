@@ -20,7 +20,7 @@ OUTAGE_S = 15
 REPEAT_S = 30
 REPAIR_S_MAX = 300
 LAG_POLL_S = 0.25
-# Whoever has all that was acknowledged this long ago is current. Polls and round trips take that long.
+# A node or reader that has all that was acknowledged this long ago is current. Polls and round trips take that long.
 CURRENT_S = 0.5
 # A lag may last this much longer than twice its need. The scene then stops, because one thing happens at a time.
 LAG_PATIENCE_S = 120

@@ -22,7 +22,7 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Time, Value};
 /// A shorter message costs less than the round trip that a ping would add to its retransmission.
 pub(crate) const LARGE_BYTES: usize = 16 << 10;
 
-/// So many large messages fill the send buffer of a link.
+/// This many large messages fill the send buffer of a link.
 const MESSAGES_MAX: usize = 1024;
 
 /// Sets these pings apart from those that measure round trips or probe the links.

@@ -17,7 +17,7 @@ use crate::execution::state_machine::StateMachine;
 use crate::message::batch::{BundleView, Request, RequestKind};
 use crate::types::{ClientId, Decree, Timestamp};
 
-/// Beyond so many producers in one bundle, only the table says which sequence is next.
+/// Beyond this many producers in one bundle, only the table says which sequence is next.
 const PRODUCERS_MAX: usize = 32;
 
 /// The next sequences of the producers that earlier appends of the bundle have advanced.

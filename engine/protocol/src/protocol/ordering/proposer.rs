@@ -217,7 +217,7 @@ impl Proposer {
         self.waiting.set_default_credit(bytes);
     }
 
-    /// The gate has seen what became of so many bytes of a client's bundles.
+    /// The gate has seen what became of this many bytes of a client's bundles.
     pub(crate) fn on_metered(&mut self, client: ClientId, bytes: u64) {
         self.waiting.on_metered(client, bytes);
     }

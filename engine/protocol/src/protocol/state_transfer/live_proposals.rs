@@ -37,7 +37,7 @@ const PINGS_PER_T0: u32 = 8;
 /// The most unanswered pings that it remembers.
 const PINGS_MAX: usize = 256;
 
-/// For so many trials in a row, proposals that keep up excuse a missing pong.
+/// For this many trials in a row, proposals that keep up excuse a missing pong.
 const TRIALS_MAX: u32 = 8;
 
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use crate::scenario::day::{Day, IMPORTER, ORGANISATIONS, READER};
 use crate::workload::encoded;
 use crate::world::World;
 
-/// So many consumers of a client commit at the same moment. Each moment costs the simulator a decree.
+/// This many consumers of a client commit at the same moment. Each moment costs the simulator a decree.
 const GROUP_MAX: usize = 48;
 /// How many of its appends the importer can repeat.
 const REPEATED_MAX: usize = 12;
