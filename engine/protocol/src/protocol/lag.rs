@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(lag.behind(Decree(20), at(301)), None);
     }
 
-    /// It used to be ready for a second whenever it reached what the others once had.
+    /// Reaching what the others once had must not make the learner ready.
     #[test]
     fn a_learner_that_is_slower_than_the_order_stays_behind_and_its_lag_grows() {
         let seen = watch(400, |time| (time * 8, 100 + time * 10));

@@ -41,9 +41,9 @@ pub(super) struct Throttle {
     watched: BTreeSet<ClientId>,
     review_at: Time,
     pub wake_at: Option<Time>,
-    /// As leader: the clients of which a bundle was dropped or delayed since the gate took this list.
+    /// As leader: the clients whose bundles it has dropped or delayed. The gate empties this list.
     pub slowed: BTreeSet<ClientId>,
-    /// As leader: the relayed retries that it holds no longer. The same tick takes them.
+    /// As leader: the relayed retries of clients that have headroom again. The same tick takes them.
     pub released: Vec<(NodeId, Bundle)>,
 }
 

@@ -12,7 +12,7 @@ const STRETCH_MAX: u32 = 16;
 /// After this many of the shortest time-outs, a request is lost even without a pong.
 const LOST_AFTER_TIMEOUTS: u32 = 128;
 
-/// A slow source pauses this many times as long as its last request took.
+/// The pause of a slow source, as a multiple of the time that its last request took.
 const PAUSE_FACTOR: u32 = 3;
 
 /// Another source's longer pieces stretch the patience with it by this factor at most.
