@@ -36,6 +36,10 @@ struct Asked {
     at: Time,
     /// What the source had delivered by then.
     delivered: u64,
+    /// Another source owed the piece then.
+    is_double: bool,
+    /// Another source has brought the piece.
+    is_overtaken: bool,
 }
 
 #[derive(Debug, Default)]
@@ -46,11 +50,15 @@ pub(super) struct Source {
     lost: BTreeMap<u64, Asked>,
     /// When its oldest open request left, as of the last [`Source::expire`].
     busy_since: Option<Time>,
+    /// How many of its open requests are doubles, and how many are overtaken.
+    doubles: usize,
+    overtaken: usize,
     /// The total length of its answers.
     delivered: u64,
     /// How much it delivers within its `delay`.
     load: u64,
-    window: usize,
+    /// How much larger its window is than the least one, which follows the length of the pieces.
+    growth: usize,
     /// When each recent request stops counting for the rate.
     recent: VecDeque<Time>,
     /// How long its answers take. It rises at once, and falls gradually.
@@ -66,7 +74,7 @@ pub(super) struct Source {
 
 impl Source {
     pub fn has_room(&self, allowance: &Allowance, now: Time) -> bool {
-        self.open.len() < self.window
+        self.open.len() < allowance.window.start() + self.growth
             && self.barred_until <= now
             && allowance
                 .rate
@@ -135,6 +143,10 @@ impl Source {
         if self.busy_since.is_some_and(|at| at <= asked.at) {
             return None;
         }
+        // A long piece looks like a slow source. So it must bring one piece sooner before it takes two.
+        if self.doubles > other.overtaken && !other.is_silent {
+            return None;
+        }
         // Pieces differ in length, so a source that is as fast may need much longer for as many.
         let load = other.delivered - asked.delivered + longest;
         let percent = match self.load {
@@ -162,9 +174,16 @@ impl Source {
         .flatten()
     }
 
-    pub fn ask(&mut self, piece: u64, allowance: &Allowance, now: Time) {
-        let delivered = self.delivered;
-        let before = self.open.insert(piece, Asked { at: now, delivered });
+    /// `is_double`: whether another source owes the piece.
+    pub fn ask(&mut self, piece: u64, is_double: bool, allowance: &Allowance, now: Time) {
+        let asked = Asked {
+            at: now,
+            delivered: self.delivered,
+            is_double,
+            is_overtaken: false,
+        };
+        self.doubles += usize::from(is_double);
+        let before = self.open.insert(piece, asked);
         assert!(before.is_none(), "a source owes each piece once");
         self.recent
             .extend(allowance.rate.map(|(_, period)| now + period));
@@ -174,12 +193,14 @@ impl Source {
     pub fn expire(&mut self, allowance: &Allowance, now: Time) {
         self.lose(allowance.timeout * LOST_AFTER_TIMEOUTS, now);
         let (least, most) = allowance.window.clone().into_inner();
-        self.window = self.window.clamp(least, most);
+        self.growth = self.growth.min(most - least);
         while self.lost.len() > most {
             self.lost.pop_first();
         }
         self.recent.retain(|until| *until > now);
         self.busy_since = self.oldest();
+        self.doubles = self.open.values().filter(|it| it.is_double).count();
+        self.overtaken = self.open.values().filter(|it| it.is_overtaken).count();
     }
 
     /// Whether to ping it now, to tell a lost answer from one that waits on the link.
@@ -214,6 +235,13 @@ impl Source {
         true
     }
 
+    /// Another source has brought this piece.
+    pub fn on_overtaken(&mut self, piece: u64) {
+        if let Some(asked) = self.open.get_mut(&piece) {
+            asked.is_overtaken = true;
+        }
+    }
+
     pub fn bar(&mut self, until: Time) {
         self.is_silent = true;
         self.barred_until = until;
@@ -234,7 +262,7 @@ impl Source {
             .extend(self.open.extract_if(.., |_, it| time.since(it.at) >= age));
         let lost = open - self.open.len();
         self.is_silent |= lost > 0;
-        self.window = self.window.saturating_sub(lost);
+        self.growth = self.growth.saturating_sub(lost);
     }
 
     fn measure(&mut self, asked: Asked, timeout: Duration, now: Time) {
@@ -253,9 +281,9 @@ impl Source {
         self.rests_until = now + took * PAUSE_FACTOR;
         // Votes and proposals wait in the same queues, so these must stay short.
         if took <= least + timeout / 4 {
-            self.window += 1;
+            self.growth += 1;
         } else {
-            self.window = self.window.saturating_sub(1);
+            self.growth = self.growth.saturating_sub(1);
         }
     }
 }
