@@ -144,7 +144,7 @@ impl Source {
             return None;
         }
         // A long piece looks like a slow source. So it must bring one piece sooner before it takes two.
-        if self.doubles > other.overtaken && !other.is_silent {
+        if self.doubles > other.overtaken {
             return None;
         }
         // Pieces differ in length, so a source that is as fast may need much longer for as many.
