@@ -4,7 +4,7 @@
 //! |---|---|
 //! | holders have room in their windows | they get the lowest missing pieces in turn |
 //! | all holders of a piece are silent | the other nodes are asked for it, too |
-//! | another source has answered all requests as old, and needs only 2/3 of the time for as many bytes | the other one is asked for a piece, too, and for one more for each that it brings sooner |
+//! | another source has answered all requests as old, and needs only 2/3 of the time for as many bytes | the other one is asked for one piece, too. After its answer, this holds for all pieces |
 //! | it usually needs that long, or is silent | it gets one request at a time, with pauses |
 //! | an answer comes | the window grows, or shrinks if the answer has waited in a queue |
 //! | a request is overdue | its source is *silent* until it answers again, and gets a ping. The request keeps its place in the window |
@@ -120,13 +120,7 @@ impl Sources {
     /// A piece came, which is not checked yet. Returns whether this node was asked for it.
     pub fn on_answer(&mut self, from: NodeId, piece: u64, length: u64, now: Time) -> bool {
         let source = self.sources.get_mut(&from);
-        let was_asked = source.is_some_and(|it| it.on_answer(piece, length, self.timeout, now));
-        if was_asked {
-            for source in self.sources.values_mut() {
-                source.on_overtaken(piece);
-            }
-        }
-        was_asked
+        source.is_some_and(|source| source.on_answer(piece, length, self.timeout, now))
     }
 
     pub fn on_wrong(&mut self, from: NodeId, now: Time) {
@@ -247,30 +241,6 @@ mod tests {
         let nodes: NodeSet = (0..2).map(NodeId).collect();
         let missing = pieces.map(|piece| (piece, nodes));
         sources.assign(missing, nodes, &allowing(least), now)
-    }
-
-    /// Node 1 has answered all its requests. Node 0 sends a long piece, or drips.
-    #[test]
-    fn a_source_takes_over_as_many_pieces_as_it_has_brought_sooner() {
-        let mut sources = Sources::default();
-        let mut now = Time(1);
-        let first = ask(&mut sources, 0..32, 16, now);
-        now = now + MS;
-        for request in first.iter().filter(|it| it.node == NodeId(1)) {
-            assert!(sources.on_answer(request.node, request.piece, 1, now));
-        }
-        let mut missing = Vec::from_iter((0..32).step_by(2));
-        let nodes: NodeSet = (0..2).map(NodeId).collect();
-        for expected in [1, 2, 4, 8, 1] {
-            now = now + MS * 20;
-            let pieces = missing.iter().map(|piece| (*piece, nodes));
-            let taken = sources.assign(pieces, nodes, &allowing(16), now);
-            assert_eq!(taken.len(), expected);
-            for request in taken {
-                assert!(sources.on_answer(NodeId(1), request.piece, 1, now + MS));
-                missing.retain(|piece| *piece != request.piece);
-            }
-        }
     }
 
     #[test]

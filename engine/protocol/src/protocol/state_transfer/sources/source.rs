@@ -38,8 +38,6 @@ struct Asked {
     delivered: u64,
     /// Another source owed the piece then.
     is_double: bool,
-    /// Another source has brought the piece.
-    is_overtaken: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,9 +48,10 @@ pub(super) struct Source {
     lost: BTreeMap<u64, Asked>,
     /// When its oldest open request left, as of the last [`Source::expire`].
     busy_since: Option<Time>,
-    /// How many of its open requests are doubles, and how many are overtaken.
-    doubles: usize,
-    overtaken: usize,
+    /// Whether one of its open requests is a double.
+    has_double: bool,
+    /// When the newest double left that it has answered.
+    doubled_at: Time,
     /// The total length of its answers.
     delivered: u64,
     /// How much it delivers within its `delay`.
@@ -143,8 +142,8 @@ impl Source {
         if self.busy_since.is_some_and(|at| at <= asked.at) {
             return None;
         }
-        // A long piece looks like a slow source. So it must bring one piece sooner before it takes two.
-        if self.doubles > other.overtaken {
+        // A long piece looks like a slow source. So it fetches one piece before it takes more.
+        if self.has_double && self.doubled_at <= asked.at {
             return None;
         }
         // Pieces differ in length, so a source that is as fast may need much longer for as many.
@@ -180,9 +179,8 @@ impl Source {
             at: now,
             delivered: self.delivered,
             is_double,
-            is_overtaken: false,
         };
-        self.doubles += usize::from(is_double);
+        self.has_double |= is_double;
         let before = self.open.insert(piece, asked);
         assert!(before.is_none(), "a source owes each piece once");
         self.recent
@@ -199,8 +197,7 @@ impl Source {
         }
         self.recent.retain(|until| *until > now);
         self.busy_since = self.oldest();
-        self.doubles = self.open.values().filter(|it| it.is_double).count();
-        self.overtaken = self.open.values().filter(|it| it.is_overtaken).count();
+        self.has_double = self.open.values().any(|it| it.is_double);
     }
 
     /// Whether to ping it now, to tell a lost answer from one that waits on the link.
@@ -235,13 +232,6 @@ impl Source {
         true
     }
 
-    /// Another source has brought this piece.
-    pub fn on_overtaken(&mut self, piece: u64) {
-        if let Some(asked) = self.open.get_mut(&piece) {
-            asked.is_overtaken = true;
-        }
-    }
-
     pub fn bar(&mut self, until: Time) {
         self.is_silent = true;
         self.barred_until = until;
@@ -266,9 +256,14 @@ impl Source {
     }
 
     fn measure(&mut self, asked: Asked, timeout: Duration, now: Time) {
+        if asked.is_double {
+            self.doubled_at = self.doubled_at.max(asked.at);
+        }
         let took = now.since(asked.at);
         let load = self.delivered - asked.delivered;
         self.load = match self.delay {
+            // A lone double does not show how much it could have delivered.
+            _ if asked.is_double => self.load.max(load),
             Some(delay) if took < delay => (self.load * 3 + load).div_ceil(4),
             _ => load,
         };

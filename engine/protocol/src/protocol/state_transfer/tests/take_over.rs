@@ -63,5 +63,21 @@ fn a_source_keeps_its_pieces_while_it_sends_as_many_bytes() {
     }
     two.answer(1, 40_000, 100);
     assert_eq!(two.requests_at(200), 0);
-    assert_eq!(two.requests_at(300), 3, "it has fallen behind");
+    assert_eq!(two.requests_at(300), 1, "it has fallen behind");
+}
+
+#[test]
+fn a_source_takes_one_piece_over_and_the_others_only_if_that_was_short() {
+    for (length, took, taken) in [(500, 10, 3), (200_000, 400, 0)] {
+        let mut two = TwoSources::new();
+        for piece in [0, 2, 4, 6] {
+            two.answer(piece, 500, 10);
+        }
+        assert_eq!(two.requests_at(100), 1);
+        assert_eq!(two.requests_at(105), 0);
+        let at = Time(0) + MS * (100 + took);
+        assert!(two.sources.on_answer(NodeId(0), 1, length, at));
+        two.missing.remove(&1);
+        assert_eq!(two.requests_at(100 + took), taken);
+    }
 }
