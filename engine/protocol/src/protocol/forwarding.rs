@@ -13,7 +13,8 @@ use crate::message::batch::Bundle;
 use crate::message::{Message, NAMES_MAX, RequestNames};
 use crate::protocol::SubProtocols;
 use crate::protocol::member::Member;
-use crate::protocol::regency_change::retries::{is_signed, look_up};
+use crate::protocol::regency_change::retries::is_signed;
+use crate::protocol::regency_change::settling::look_up;
 use crate::protocol::turn::Turn;
 use crate::types::{ClientId, Decree, NodeId, Party, Seq, SessionId, Time};
 

@@ -12,7 +12,6 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::new_leader::{Gathering, Stage};
-use crate::protocol::regency_change::unordered_retries::Lookup;
 use crate::protocol::regency_change::voucher::{CheckedReport, Plan, bound};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Party, Regency, Value};
@@ -205,12 +204,7 @@ impl RegencyChange {
             proposer.begin(plan.top.max(low));
         }
         self.hand_overs.on_lead(plan.top.max(low));
-        if let Some(suspicion) = &mut self.suspicion {
-            // It looked these up when they came.
-            for bundle in suspicion.waiting.bundles() {
-                suspicion.unordered.add(bundle.clone(), 0, Lookup::Done);
-            }
-        }
+        self.inherit_waiting(ordering, turn);
         turn.agenda.propose = true;
     }
 

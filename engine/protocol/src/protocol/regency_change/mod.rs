@@ -17,7 +17,7 @@
 //! | `open_votes` | the votes that a leader must not leave undecided |
 //! | `turn_around`, `link_probe` | whether a leader that makes progress is too slow |
 //! | `hand_over` | a leader lets another proposer lead |
-//! | [`waiting_requests`], `retries` | the requests that a leader must not ignore |
+//! | [`waiting_requests`], `retries`, `settling` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
 //! | [`voucher`] | what reports prove, and the plan that follows from them |
 //! | `disputes`, `verdicts` | mode `lean`: which of two reported values the leader proposed |
@@ -36,6 +36,7 @@ mod open_votes;
 pub mod pacemaker;
 mod relay_counts;
 pub(super) mod retries;
+pub(super) mod settling;
 mod suspicion;
 mod turn_around;
 mod unordered_retries;

@@ -10,32 +10,31 @@
 //! ```
 //!
 //! A client that retries much is relayed at once only up to a bound ([`super::relay_counts`]).
+//! [`super::settling`] has the questions about what is settled.
 //!
 //! So one message delay after its proof, a new leader has all requests that wait at a correct
 //! proposer, and no client has to retry for that. Kept bundles are verified, so a copy costs no
 //! second check.
 
 use crate::configuration::Admission;
-use crate::machine::{Question, Refusal, Replies};
+use crate::machine::{Question, Refusal};
+use crate::message::Message;
 use crate::message::batch::{Authenticator, Bundle};
-use crate::message::{Message, RequestNames};
 use crate::protocol::in_flight::Payload;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
-use crate::protocol::regency_change::unordered_retries::{Lookup, UnorderedRetries};
+use crate::protocol::regency_change::settling::{ask_for_receipt, look_up, look_up_all};
+use crate::protocol::regency_change::unordered_retries::Lookup;
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
-use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Seq, SessionId};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency};
 
 /// A proposer that lacks a retry asks for it after this part of T0.
 const PATIENCE: u32 = 16;
 /// A proposer reminds the leader of this many bundles each T0/4.
 const REMINDERS_MAX: usize = 16;
-/// The first name of a receipt. Names without a session are always settled, and those of forwarded bundles
-/// count from 1.
-const RECEIPT: (SessionId, Seq) = (SessionId::NONE, Seq(0));
 
 /// A retry with requests that the leader does not track, so nothing else would order them.
 pub(crate) struct Untracked {
@@ -304,25 +303,6 @@ impl RegencyChange {
         }
     }
 
-    /// The session table has said which requests of a client are settled.
-    pub fn on_looked_up(&mut self, client: ClientId) {
-        if let Some(suspicion) = &mut self.suspicion {
-            suspicion.unordered.on_looked_up(client);
-        }
-    }
-
-    /// Returns whether this answer of the session table is a receipt.
-    pub(crate) fn on_receipt(&mut self, settled: RequestNames<'_>) -> bool {
-        let mut names = settled.iter();
-        let (Some(RECEIPT), Some((_, number))) = (names.next(), names.next()) else {
-            return false;
-        };
-        if let Some(suspicion) = &mut self.suspicion {
-            suspicion.unordered.on_receipt(settled.client, number.0);
-        }
-        true
-    }
-
     /// As leader: orders the waiting requests that were not ordered yet, if there is room.
     pub fn order_waiting(&mut self, ordering: &mut Ordering, turn: &Turn<'_>) {
         let (progress, executed) = (
@@ -373,13 +353,7 @@ impl RegencyChange {
             return;
         }
         if ordering.answers_questions() {
-            let mut lists = suspicion.waiting.names().peekable();
-            while let Some((client, names)) = lists.next() {
-                look_up(client, names, turn);
-                if lists.peek().is_none_or(|(next, _)| *next != client) {
-                    ask_for_receipt(client, &mut suspicion.unordered, turn);
-                }
-            }
+            look_up_all(&suspicion.waiting, &mut suspicion.unordered, turn);
         }
         for bundle in suspicion.waiting.bundles_by_age().take(REMINDERS_MAX) {
             relay(bundle, leader(ordering.regency, turn.member), turn);
@@ -414,41 +388,6 @@ impl RegencyChange {
         }
     }
 
-    /// A proposer that does not learn, or is behind, asks the learners what is settled.
-    pub fn ask_learners(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        let common = Some(self.common()).filter(|_| ordering.answers_questions());
-        let Some(suspicion) = &mut self.suspicion else {
-            return;
-        };
-        let progress = common.unwrap_or(suspicion.progress);
-        let sees = ordering.answers_questions() && ordering.execution.executed >= progress;
-        if sees || suspicion.waiting.is_empty() {
-            suspicion.ask_at = None;
-            return;
-        }
-        let next = (turn.now + turn.member.t0() / 4, progress);
-        let (due, executed) = *suspicion.ask_at.get_or_insert(next);
-        if due > turn.now {
-            return;
-        }
-        suspicion.ask_at = Some(next);
-        if !suspicion.may_repeat(suspicion.asked_at, turn.now) {
-            return;
-        }
-        suspicion.asked_at = turn.now;
-        for (client, names) in suspicion.waiting.names() {
-            let names = RequestNames::new(client, &names).expect("they were written as names");
-            // Busy learners may never be as far as the newest progress, but they settle most by it.
-            let newest = Some(progress).filter(|newest| *newest > executed);
-            for executed in [executed].into_iter().chain(newest) {
-                turn.send(
-                    turn.member.learners(),
-                    &Message::AskSettled { executed, names },
-                );
-            }
-        }
-    }
-
     /// After clocks went back, no leader can run a kept retry. It would keep the client's next one out.
     /// This also drops the retries of unknown clients, because no learner would settle their Opens.
     pub fn forget_early_retries(&mut self, ordering: &Ordering, turn: &Turn<'_>) {
@@ -462,28 +401,6 @@ impl RegencyChange {
         suspicion
             .waiting
             .keep_clients(|client| verifier.knows(client));
-    }
-
-    /// Executed requests do not wait any more.
-    pub fn on_replies(&mut self, replies: &Replies) {
-        let suspicion = self.suspicion.as_mut();
-        if let Some(suspicion) = suspicion.filter(|suspicion| !suspicion.waiting.is_empty()) {
-            for (client, entries) in replies.groups() {
-                suspicion.waiting.on_replies(client, entries);
-            }
-        }
-    }
-
-    /// A learner says that these requests are settled. This counts once `quorum` learners say so.
-    pub fn on_settled(
-        &mut self,
-        from: NodeId,
-        names: RequestNames<'_>,
-        quorum: usize,
-    ) -> Result<(), Refusal> {
-        let suspicion = self.suspicion.as_mut().ok_or(Refusal::Role)?;
-        suspicion.waiting.on_settled(from, names, quorum);
-        Ok(())
     }
 }
 
@@ -501,26 +418,6 @@ pub(in crate::protocol) fn is_signed(bundle: &Bundle, member: &Member) -> bool {
         Authenticator::Signature(_) | Authenticator::Identified { .. } => true,
         Authenticator::Mac(_) => false,
         Authenticator::None => member.configuration.admission() == Admission::Link,
-    }
-}
-
-/// Asks this node's session table which of these requests are settled.
-pub(in crate::protocol) fn look_up(client: ClientId, names: Vec<u8>, turn: &mut Turn<'_>) {
-    let asker = turn.member.me;
-    turn.ask(Question::Settled {
-        asker,
-        client,
-        names,
-    });
-}
-
-/// Call it in the step that has looked up all tracked requests of the client.
-fn ask_for_receipt(client: ClientId, unordered: &mut UnorderedRetries, turn: &mut Turn<'_>) {
-    if let Some(number) = unordered.next_receipt(client) {
-        let mut names = Vec::new();
-        RequestNames::write(RECEIPT.0, RECEIPT.1, &mut names);
-        RequestNames::write(SessionId::NONE, Seq(number), &mut names);
-        look_up(client, names, turn);
     }
 }
 
