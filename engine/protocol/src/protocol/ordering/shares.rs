@@ -97,7 +97,8 @@ impl Shares {
 
     pub fn on_proposed(&mut self, bundle: InFlight) {
         if bundle.cost > self.share() {
-            self.oversize = Some(bundle.decree);
+            // Tracked retries do not wait for this place, and must not keep it taken.
+            self.oversize.get_or_insert(bundle.decree);
         }
         let load = self.clients.get_mut(&bundle.client).expect("it arrived");
         load.in_flight += bundle.cost;

@@ -278,6 +278,21 @@ fn tracked_retries_wait_for_no_room_and_no_share() {
 }
 
 #[test]
+fn overlapping_large_retries_do_not_starve_the_large_bundles_of_others() {
+    let (mut waiting, tuning) = (WaitingBundles::default(), Tuning::default());
+    waiting.put(BOB, 1, 0).unwrap();
+    for decree in 1..=2 {
+        let retry = bundle(GREEDY, decree, 1, 200 << 10);
+        waiting.add(retry, true, Time(0), &tuning).unwrap();
+        assert!(waiting.next(decree, Time(0)).contains(&(GREEDY, decree)));
+    }
+    waiting.put(CAROL, 7, 200 << 10).unwrap();
+    assert_eq!(waiting.next(3, Time(0)), []);
+    waiting.on_progress(Decree(1), Time(0));
+    assert_eq!(waiting.next(3, Time(0)), [(CAROL, 7)]);
+}
+
+#[test]
 fn dropped_bundles_leave_no_trace() {
     let mut waiting = WaitingBundles::default();
     for client in [GREEDY, BOB] {
