@@ -29,7 +29,7 @@ const PATIENCE: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Receipts {
     retry: Duration,
-    patience: Duration,
+    pub patience: Duration,
     /// The nodes that give receipts, and how many of them may stay silent.
     acceptors: NodeSet,
     f: usize,

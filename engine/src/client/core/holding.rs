@@ -18,7 +18,8 @@ impl ClientCore {
         now: Time,
     ) -> Option<Time> {
         let is_look_up = call.looked_up && call.sent == 1;
-        if is_look_up {
+        // Look-ups wait for nothing, so they could renew the wait of other calls for ever.
+        if is_look_up || now.since(call.due) >= self.receipts.patience {
             return None;
         }
         if now < self.first_copy_awaited_until(call) && call.arrived_at.is_none() {

@@ -265,3 +265,17 @@ fn a_bundle_that_its_forwarder_finds_too_early_is_retried_at_once() {
     client.busy(forwarder, 0, crate::message::TOO_EARLY);
     assert!(client.flush().first().is_some_and(|sent| sent.retry));
 }
+
+#[test]
+fn a_stream_of_look_ups_does_not_hold_a_retry_back_for_ever() {
+    let mut scene = Scene::new(FAST);
+    scene.links.silent = scene.client.core.contacts();
+    scene.call(10);
+    for _ in 0..5 {
+        let core = &mut scene.client.core;
+        assert!(core.receipts.on_retried(LARGE, scene.links.now));
+        let pause = core.tuning.retry_max;
+        scene.run(pause);
+    }
+    assert_ne!(scene.links.retries().count(), 0);
+}
