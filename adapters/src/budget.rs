@@ -77,14 +77,7 @@ impl Account {
         self.charge_or_evict(bytes.saturating_sub(FREE_BYTES), 1)
     }
 
-    /// The same for what can also wait: it leaves half of the budget to others, and evicts nobody.
-    #[cfg(feature = "redis")]
-    #[must_use]
-    pub fn hold_if_ample(&mut self, bytes: usize) -> bool {
-        self.charge(bytes.saturating_sub(FREE_BYTES), 2).is_ok()
-    }
-
-    /// As [`hold`](Self::hold), but it leaves half of the budget to others.
+    /// The same for what can also wait: it leaves half of the budget to others.
     #[must_use]
     pub fn hold_within_half(&mut self, bytes: usize) -> bool {
         self.charge_or_evict(bytes.saturating_sub(FREE_BYTES), 2)

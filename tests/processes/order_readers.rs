@@ -101,6 +101,31 @@ fn a_redis_client_may_pause_unless_it_blocks_its_own_pipeline() {
 
 #[test]
 #[ignore = "slow"]
+fn stalled_redis_clients_yield_their_memory_to_a_long_pipeline() {
+    let mut testnet = Testnet::running(4, "");
+    let (client, redis) = (testnet.client(0), base_port(1));
+    let flags = format!("--memory 32MiB --redis 127.0.0.1:{redis}");
+    let (process, _) = gateway_of(&mut testnet, &client, &flags);
+    let value = "v".repeat(200_000);
+    let set = format!("*3\r\n$3\r\nset\r\n$1\r\na\r\n$200000\r\n{value}\r\n");
+    send(redis, set.as_bytes()).read_exact(&mut [0; 5]).unwrap();
+    let gets = "get a\r\n".repeat(100);
+    let stalled = [(); 3].map(|()| send(redis, gets.as_bytes()));
+    sleep(LONG_PAUSE);
+
+    let pipeline = format!("{}{}quit\r\n", "get a\r\n".repeat(35), set.repeat(100));
+    let lines = BufReader::new(send(redis, pipeline.as_bytes())).lines();
+    assert_eq!(
+        lines.map(Result::unwrap).filter(|it| *it == value).count(),
+        35
+    );
+    let evicted = evictions(&mut testnet, process);
+    assert!(!evicted.is_empty() && evicted.iter().all(|line| line.contains("memory")));
+    drop(stalled);
+}
+
+#[test]
+#[ignore = "slow"]
 fn unread_lists_stay_within_the_budget_and_yield_it_to_a_caller_that_reads() {
     const MEMORY: usize = 16 << 20;
     const NAMES: usize = 4096;

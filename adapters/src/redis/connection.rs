@@ -138,7 +138,7 @@ impl Connection {
             if self.is_known() {
                 self.socket.send_down_to(0).await?;
                 // A stalled command is in the way of others only while memory is short.
-                if !self.hold() || !Account::default().hold_if_ample(self.unparsed) {
+                if !self.hold() || !Account::default().hold_within_half(self.unparsed) {
                     return Ok(self.end_with(Reply::coded("OOM", USED_UP)));
                 }
             } else if self.shared.connections.available_permits() < CONNECTIONS_MAX / 4 {
@@ -161,7 +161,7 @@ impl Connection {
 
     /// Whether it has room to collect more.
     fn may_collect(&mut self) -> bool {
-        self.is_known() && self.account.hold_if_ample(self.held())
+        self.is_known() && self.account.hold_within_half(self.held())
     }
 
     /// Returns whether the connection goes on.
