@@ -37,7 +37,7 @@ const PROLONGED_MAX: Duration = Duration::from_secs(3600);
 /// The pause that the pool advises after a call has run out of time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) const QUOTA_FULL: &str = "this client's quota is full; wait until its oldest operations leave the retention, or ask an admin to raise it with `twostep cluster clients add KEYS --quota SIZE`";
+pub(super) const QUOTA_FULL: &str = "this client's quota is full; wait until its oldest operations leave the retention, or ask an admin to raise it with `twostep cluster clients add KEYS --quota SIZE` and the client's other flags";
 
 /// Opens and replaces sessions by itself.
 #[derive(Debug)]

@@ -14,6 +14,8 @@ use crate::types::NodeId;
 
 /// The leader repeats its notice once an interval.
 const NOTICE_LASTS: Duration = Duration::from_secs(3);
+/// After such a pause, a notice is news for the log.
+const WARN_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// When each node has sent its last notice. The client's loop writes this.
 #[derive(Debug, Default)]
@@ -21,7 +23,12 @@ pub(super) struct ThrottleNotices(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl ThrottleNotices {
     pub fn add(&self, from: NodeId) {
-        lock(&self.0).insert(from, platform::now());
+        let before = lock(&self.0).insert(from, platform::now());
+        if before.is_none_or(|at| platform::since(at) >= WARN_AGAIN_AFTER) {
+            tracing::warn!(
+                "node {from} says that it throttles this client, because too many of its requests append nothing"
+            );
+        }
     }
 
     pub fn is_recent(&self, from: NodeId) -> bool {

@@ -118,9 +118,10 @@ impl UsageStatus {
             ));
         }
         if let more @ 1.. = self.count.saturating_sub(self.named.len() as u64) {
-            lines.push(format!(
-                "and {more} more, which `twostep cluster clients list` lists"
-            ));
+            lines.push(match self.is_agreed {
+                0 => format!("and {more} more"),
+                _ => format!("and {more} more, which `twostep cluster clients list --json` shows"),
+            });
         }
         lines
     }

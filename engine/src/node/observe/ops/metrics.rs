@@ -46,7 +46,7 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "executed_decree", "The highest executed decree.", |s| count(s.executed)),
     (Gauge, "checkpoint_decree", "The decree of the newest certified checkpoint.", |s| count(s.low)),
     (Gauge, "snapshot_decree", "The decree of the newest certified snapshot.", |s| count(s.snapshot)),
-    (Gauge, "oldest_decree", "The oldest decree that the node serves to followers.", |s| count(s.oldest_decree?)),
+    (Gauge, "oldest_decree", "The oldest decree that the node keeps. Its operations may have expired.", |s| count(s.oldest_decree?)),
     (Counter, "operations", "Operations that this process has executed.", |s| count(s.operations)),
     (Gauge, "waiting_bundles", "Groups of requests queued at the leader.", |s| Some(s.waiting as f64)),
     (Gauge, "client_links", "Client connections.", |s| Some(s.client_links as f64)),
