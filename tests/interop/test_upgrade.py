@@ -5,6 +5,7 @@ import subprocess
 import threading
 import time
 import unittest
+import urllib.error
 import urllib.request
 
 import redis
@@ -271,6 +272,30 @@ class FromFourthRelease(FromSecondRelease):
         producer = Counter(f"{age}-producer", append, repeat_and_commit, is_stored=False)
         self.addCleanup(setattr, producer, "ends", True)
         return [*super().counters(cluster, age, command_folder, gateway_folder), producer]
+
+    def test_its_programs_meet_a_quota(self):
+        with Cluster("--order --clients 2") as cluster:
+            cluster.start_nodes()
+            listed = [json.loads(line) for line in cluster.run(f"{self.old} cluster clients list --json --cluster admin-0").splitlines()]
+            for one in listed:
+                if not one["admin"]:
+                    cluster.run(f"twostep cluster clients add {one['keys']} --quota 100B --cluster admin-0")
+            port = cluster.http_port
+            cluster.start("gateway", f"{self.old} gateway --cluster ../client-0 --http 127.0.0.1:{port}")
+            eventually("the gateway is ready", lambda: get(port, "/readyz")[0] == 200)
+
+            def status_of(method, path, body):
+                request = urllib.request.Request(f"{cluster.url}{path}", body, method=method)
+                try:
+                    return urllib.request.urlopen(request, timeout=PATIENCE_S).status
+                except urllib.error.HTTPError as error:
+                    return error.code
+
+            self.assertEqual(status_of("POST", "/order", b"t" * 200), 200)
+            self.assertIn(status_of("POST", "/order", b"coffee"), (403, 503))
+            cluster.run(f"{self.old} consumers set reader oldest --cluster client-0")
+            self.assertIn("version = 5", cluster.run(f"{self.old} cluster show --cluster admin-0"))
+            self.assertEqual(len(get(port, "/order?from=oldest&until=newest")[1].splitlines()), 1)
 
     def configure(self, cluster):
         cluster.run(f"{self.old} cluster set retention=30d --yes --cluster admin-0")

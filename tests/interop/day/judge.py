@@ -121,7 +121,7 @@ def repeats_get_the_first_place(history: History) -> Iterator[str]:
 def no_request_fails(history: History) -> Iterator[str]:
     for one in all_failures(history):
         is_slowed_repeat = (one.request, one.status, one.reason) == ("repeat", 503, "throttled")
-        is_told_to_wait = one.organisation == history.demanding and one.status in (503, 504)
+        is_told_to_wait = one.organisation == history.demanding and one.status in (503, 504) and one.reason != "throttled"
         if not is_slowed_repeat and not is_told_to_wait:
             yield f"{when(history, one.at)}: {one.request} of {one.organisation}: {one.status} {one.text}"
     for append in history.appends:

@@ -28,6 +28,7 @@ struct Scene {
 struct Outcome {
     /// The calls of each heavy client.
     served: Vec<u64>,
+    light_served: u64,
     light_p50: Duration,
 }
 
@@ -77,8 +78,10 @@ impl Scene {
         let light = self.heavy..self.heavy + self.light;
         let mut times: Vec<_> = light.flat_map(times_of).collect();
         times.sort_unstable();
+        assert!(self.light == 0 || !times.is_empty(), "{self:?}");
         let outcome = Outcome {
             served: Vec::from_iter((0..self.heavy).map(|client| times_of(client).count() as u64)),
+            light_served: times.len() as u64,
             light_p50: times.get(times.len() / 2).copied().unwrap_or_default(),
         };
         println!("{self:?}: {outcome:?}");
@@ -139,8 +142,7 @@ fn light_clients_do_not_shrink_the_grant_of_a_heavy_one() {
         ..WAN
     }
     .run();
-    let light_calls = 8 * 20 * 4;
-    assert_keeps_nine_tenths(beside.served[0] + light_calls, WAN.served());
+    assert_keeps_nine_tenths(beside.served[0] + beside.light_served, WAN.served());
     assert!(beside.light_p50 < MS * 100, "{beside:?}");
 }
 

@@ -65,7 +65,7 @@ impl World<'_> {
     }
 
     /// A liar's replays, or its accomplice, can use up small allowances of client 0. The leader then gets
-    /// T0 more for each proposer and for the client (gate.md, "Usage", rule 3).
+    /// T0 more for each proposer and for the client (`docs/security.md`).
     fn time_for_lookups(&self) -> Duration {
         if self.resources.allowances.is_none() || self.retaining.ledger.setting().is_none() {
             return Duration::ZERO;

@@ -48,7 +48,7 @@ impl Outside {
         let before = self.uptimes.last().copied().unwrap_or_default();
         let uptime = before + Some(step).filter(|it| *it <= STEP_MAX).unwrap_or_default();
         self.uptimes.push(uptime);
-        // The cluster rounds by a sixteenth. This permits a quarter.
+        // The manual states two roundings of about a sixteenth each. This permits twice their sum.
         let beyond = match ledger.setting.map(|setting| setting.retention) {
             None | Some(Limit::Forever) => 0,
             Some(Limit::Bytes(bytes)) => ledger.beyond_size(bytes + bytes / 4 + 1, newest),
