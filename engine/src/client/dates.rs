@@ -26,6 +26,8 @@ pub(super) struct Dates {
     own: Option<Ahead>,
     /// Whether f+1 nodes found the wall clock too far ahead.
     is_replaced: bool,
+    /// When they last did.
+    refused_at: Option<Time>,
     /// When objections last made the client send its calls again, and with which clock.
     repeated: Option<(Time, Ahead)>,
     nodes: Vec<Said>,
@@ -53,6 +55,7 @@ impl Dates {
             patience,
             own: None,
             is_replaced: false,
+            refused_at: None,
             repeated: None,
             nodes: vec![Said::default(); configuration.members().len()],
         }
@@ -78,12 +81,15 @@ impl Dates {
         Some(Timestamp(now.0.saturating_add(ahead)) - error_max * 2)
     }
 
-    /// A node says what its clock shows.
-    pub(super) fn on_clock(&mut self, node: NodeId, clock: Timestamp, now: Time) {
+    /// A node says what its clock shows. That follows its objection, so this also returns whether to
+    /// send the calls again at once.
+    pub(super) fn on_clock(&mut self, node: NodeId, clock: Timestamp, now: Time) -> bool {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
             said.clock = Some(clock.0.saturating_sub(now.0));
         }
         self.trust_if_near();
+        let is_recent = |at| now.since(at) <= self.patience;
+        self.is_replaced && self.refused_at.is_some_and(is_recent) && self.repeats(false, now)
     }
 
     /// What a node said before it lost its link may be wrong by now.
@@ -111,10 +117,15 @@ impl Dates {
         for said in &mut self.nodes {
             said.objected_at = None;
         }
-        let (chosen, error_max) = (self.chosen(), self.error_max.unwrap_or_default());
         self.is_replaced = true;
+        self.refused_at = Some(now);
+        self.repeats(true, now)
+    }
+
+    fn repeats(&mut self, pause_suffices: bool, now: Time) -> bool {
+        let (chosen, error_max) = (self.chosen(), self.error_max.unwrap_or_default());
         let repeats = self.repeated.is_none_or(|(at, before)| {
-            now.since(at) > self.patience || lead(before, chosen) > error_max / 2
+            pause_suffices && now.since(at) > self.patience || lead(before, chosen) > error_max / 2
         });
         if repeats {
             self.repeated = Some((now, chosen));
@@ -176,7 +187,7 @@ mod tests {
         let (mut dates, now) = (dates(2), Time(0) + SECOND * 2);
         assert!(!dates.on_objection(NodeId(0), Time(0)));
         // Old messages look like clocks that are behind, so these alone change nothing.
-        (0..4).for_each(|node| dates.on_clock(NodeId(node), NOON - HOUR, now));
+        (0..4).for_each(|node| _ = dates.on_clock(NodeId(node), NOON - HOUR, now));
         assert!(!dates.on_objection(NodeId(1), now), "the first one is old");
         assert!(!dates.on_objection(NodeId(1), now));
         assert_eq!(dates.least_time(now), Some(NOON));
@@ -184,7 +195,7 @@ mod tests {
         dates.on_clock(NodeId(3), Timestamp::NONE, now);
         let least = NOON - HOUR - SECOND * 2;
         assert_eq!(dates.least_time(now), Some(least), "one may lie");
-        (0..3).for_each(|node| dates.on_clock(NodeId(node), NOON + HOUR, now));
+        (0..3).for_each(|node| _ = dates.on_clock(NodeId(node), NOON + HOUR, now));
         assert_eq!(dates.least_time(now), Some(NOON), "its own clock again");
     }
 
@@ -192,7 +203,7 @@ mod tests {
     #[test]
     fn objections_without_new_clocks_cause_no_storm() {
         let (mut dates, now) = (dates(2), Time(0));
-        (0..4).for_each(|node| dates.on_clock(NodeId(node), NOON, now));
+        (0..4).for_each(|node| _ = dates.on_clock(NodeId(node), NOON, now));
         let repeats = (0..10).filter(|round| {
             dates.set_clock(NOON, now);
             dates.on_objection(NodeId(round % 2), now)
@@ -206,9 +217,21 @@ mod tests {
         let (mut dates, now) = (dates(2), Time(0) + SECOND * 2);
         dates.on_clock(NodeId(2), NOON, Time(0));
         dates.on_clock(NodeId(3), NOON + HOUR, now);
-        (0..2).for_each(|node| dates.on_clock(NodeId(node), NOON - HOUR, now));
+        (0..2).for_each(|node| _ = dates.on_clock(NodeId(node), NOON - HOUR, now));
         let mut object = || [0, 1].map(|node| dates.on_objection(NodeId(node), now));
         assert_eq!([object(), object()], [[false, true], [false, false]]);
         assert_eq!(dates.least_time(now), Some(NOON - HOUR - SECOND * 2));
+    }
+
+    /// Nodes whose clocks were set back slow their time down, so what they said before a pause is wrong.
+    #[test]
+    fn clocks_that_follow_the_objections_repeat_the_calls_once() {
+        let (mut dates, now) = (dates(2), Time(0));
+        for node in (0..4).map(NodeId) {
+            assert!(!dates.on_clock(node, NOON - SECOND * 5, now));
+        }
+        assert!(!dates.on_objection(NodeId(0), now) && dates.on_objection(NodeId(1), now));
+        let repeats = [0, 1, 2].map(|node| dates.on_clock(NodeId(node), NOON - SECOND * 9, now));
+        assert_eq!(repeats, [false, true, false]);
     }
 }

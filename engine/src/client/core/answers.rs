@@ -58,7 +58,9 @@ impl ClientCore {
             }
             Message::Status(status) => {
                 self.newest.update(from, status.learned);
-                self.dates.on_clock(from, status.clock, now);
+                if self.dates.on_clock(from, status.clock, now) {
+                    self.retransmit_all(now);
+                }
                 self.on_regency(now, from, status.regency);
                 if self.belief.retract(from, status.regency, self.links) {
                     self.on_new_leader(now);
