@@ -18,6 +18,10 @@ const PAUSE_FACTOR: u32 = 3;
 /// Another source's longer pieces stretch the patience with it by this factor at most.
 const LOAD_FACTOR_MAX: u64 = 8;
 
+/// On a fast link, a long piece takes many times as long as the short ones that have measured a source.
+/// So each waits for the others for at least this part of a time-out.
+const PATIENCES_PER_TIMEOUT_MAX: u32 = 32;
+
 /// What one source may be asked.
 #[derive(Clone, Debug)]
 pub(in crate::protocol::state_transfer) struct Allowance {
@@ -113,7 +117,9 @@ impl Source {
         // same piece, the learner's own link is probably the cause.
         let doublings = 2 * (owing.clamp(1, 3) - 1);
         let unmeasured = timeout * (1 << doublings);
-        self.delay.map_or(unmeasured, |delay| delay * 3 / 2)
+        let least = timeout / PATIENCES_PER_TIMEOUT_MAX;
+        self.delay
+            .map_or(unmeasured, |delay| least.max(delay * 3 / 2))
     }
 
     /// None unless it is measured, and takes no longer than usual at present.

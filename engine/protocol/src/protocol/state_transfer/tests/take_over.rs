@@ -67,6 +67,16 @@ fn a_source_keeps_its_pieces_while_it_sends_as_many_bytes() {
 }
 
 #[test]
+fn very_quick_answers_do_not_make_a_source_impatient() {
+    let mut two = TwoSources::new();
+    for piece in [0, 2, 4, 6] {
+        two.answer(piece, 500, 1);
+    }
+    assert_eq!(two.requests_at(30), 0);
+    assert_eq!(two.requests_at(40), 1);
+}
+
+#[test]
 fn a_source_takes_one_piece_over_and_the_others_only_if_that_was_short() {
     for (length, took, taken) in [(500, 10, 3), (200_000, 400, 0)] {
         let mut two = TwoSources::new();
