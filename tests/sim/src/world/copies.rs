@@ -130,7 +130,7 @@ impl World<'_> {
     }
 
     /// The newest decree that a live learner should have, and lacks although the others can prove it.
-    fn unrepaired(&self) -> Option<(NodeId, u64)> {
+    pub(super) fn unrepaired(&self) -> Option<(NodeId, u64)> {
         let (live, quorum) = (self.live_learners(), self.configuration.quorums().reply);
         let all = Vec::from_iter(live.iter().zip(self.holdings(live)));
         let end = all.iter().map(|(_, one)| one.end).min()?;

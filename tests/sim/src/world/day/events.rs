@@ -11,6 +11,7 @@ use crate::client::scheduled::ScheduledCall;
 use crate::disk::DiskFate;
 use crate::judge::kept::QuotaState;
 use crate::scenario::day::{DayEvent, IMPORTER};
+use crate::world::World;
 
 /// How long a process takes to start again.
 const RESTART: Duration = Duration::from_millis(500);
@@ -209,7 +210,14 @@ impl Today<'_, '_> {
     fn replace(&mut self, old: NodeId) -> Verdict {
         let event = |today: &mut Self| {
             today.world.replace_node(old);
-            today.await_that("the new node has the state", |world| !world.changes())
+            today.await_that("the new node has the state", |world| !world.changes())?;
+            // The next event would count the bytes of the repair as its own. Its duration is not judged.
+            let is_repaired = |world: &World<'_>| {
+                let mut learners = world.live_learners().iter();
+                learners.all(|node| world.storage(node).lacking == 0)
+                    && world.unrepaired().is_none()
+            };
+            today.pass_until(WAIT_MAX, is_repaired).map(drop)
         };
         self.with_any_leader("replacement changed the leader", event)
             .map(drop)
