@@ -5,6 +5,7 @@
 //! |---|---|
 //! | f+1 digests are equal, and the body fits | the follower has the decree |
 //! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and another learner becomes the source |
+//! | a body was late | it waits twice as long for the next ones, until all have been quick for a while |
 //! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
 //! | the learners are two windows ahead | its owner drops it, until the reader has caught up |
 //! | a learner skips a decree | a message is lost, so it begins anew |
@@ -31,6 +32,8 @@ use crate::types::{NodeId, NodeSet, Time};
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 /// The longest pause between polls, if nothing else would tell of a decree.
 pub(crate) const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The patience for bodies falls only after this long without a slow one. Small bodies are quick on any link.
+const CALM: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub enum TailStep {
@@ -63,6 +66,8 @@ pub struct Tail {
     has_receipt: bool,
     /// How long it waits for a body. That grows on slow links.
     patience: Duration,
+    /// When a body was last slow, or the patience fell.
+    calm_since: Time,
     /// Since when it waits for more digests of the next decree, and for how long.
     heard_at: Option<Time>,
     pause: Duration,
@@ -84,6 +89,7 @@ impl Tail {
             body_bytes: 0,
             has_receipt: false,
             patience: PAUSE,
+            calm_since: Time(0),
             heard_at: None,
             pause: PAUSE,
         }
@@ -205,8 +211,11 @@ impl Tail {
         {
             taken += bytes.len();
             self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
-            if now.since(agreed_at) < self.patience / 4 {
-                self.patience = PAUSE.max(self.patience * 15 / 16);
+            if now.since(agreed_at) >= self.patience / 4 {
+                self.calm_since = now;
+            } else if now.since(self.calm_since) >= CALM {
+                self.patience = PAUSE.max(self.patience * 3 / 4);
+                self.calm_since = now;
             }
             self.advance(self.next + 1);
             decrees.push(decree);
@@ -221,9 +230,11 @@ impl Tail {
             return None;
         }
         if let Some((_, agreed_at)) = self.agreed(self.next) {
-            let until = agreed_at + self.patience.max(round_trips);
+            let patience = self.patience.max(round_trips);
+            let until = agreed_at + patience;
             if now >= until {
-                self.patience = RENEW_EVERY.min(self.patience * 2);
+                self.patience = RENEW_EVERY.min(patience * 2);
+                self.calm_since = now;
             } else if !self.bodies.contains_key(&self.next) {
                 return Some(until);
             }

@@ -157,6 +157,23 @@ fn a_source_that_lies_is_replaced_at_once_and_a_silent_one_after_two_round_trips
     }
 }
 
+/// On a slow link, the digests of other learners overtake each long body.
+#[test]
+fn quick_small_bodies_do_not_make_it_fetch_each_long_one_twice() {
+    let mut follower = Follower::current();
+    follower.tail.patience = ONE_WAY * 16;
+    for decree in 1..=300 {
+        for node in follower.others {
+            follower.gets_digest(node, decree);
+        }
+        let takes = if decree % 50 == 0 { 8 } else { 0 };
+        follower.now = follower.now + ONE_WAY * takes;
+        assert_eq!(follower.step(), "wait", "decree {decree}");
+        follower.gets(follower.source, follower.message(decree, 0));
+        assert_eq!(follower.step(), format!("[{decree}]"));
+    }
+}
+
 #[test]
 fn a_learner_that_skips_a_decree_begins_anew() {
     let mut follower = Follower::current();
