@@ -6,6 +6,7 @@
 //! | f+1 digests are equal, and the body fits | the follower has the decree |
 //! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and another learner becomes the source |
 //! | a body was late | it waits twice as long for the next ones, until all have been quick for a while |
+//! | the source is still sending earlier bodies then | that time does not count, up to a bound |
 //! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
 //! | the learners are two windows ahead | its owner drops it, until the reader has caught up |
 //! | a learner skips a decree | a message is lost, so it begins anew |
@@ -34,6 +35,8 @@ pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 pub(crate) const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The patience for bodies falls only after this long without a slow one. Small bodies are quick on any link.
 const CALM: Duration = Duration::from_secs(1);
+/// A source that keeps sending gets this many times what late bodies have added to the patience.
+const QUEUE_FACTOR: u32 = 16;
 
 #[derive(Debug)]
 pub enum TailStep {
@@ -68,6 +71,8 @@ pub struct Tail {
     patience: Duration,
     /// When a body was last slow, or the patience fell.
     calm_since: Time,
+    /// When the source last brought the next decree.
+    taken_at: Time,
     /// Since when it waits for more digests of the next decree, and for how long.
     heard_at: Option<Time>,
     pause: Duration,
@@ -90,6 +95,7 @@ impl Tail {
             has_receipt: false,
             patience: PAUSE,
             calm_since: Time(0),
+            taken_at: Time(0),
             heard_at: None,
             pause: PAUSE,
         }
@@ -217,6 +223,7 @@ impl Tail {
                 self.patience = PAUSE.max(self.patience * 3 / 4);
                 self.calm_since = now;
             }
+            self.taken_at = now;
             self.advance(self.next + 1);
             decrees.push(decree);
         }
@@ -231,7 +238,10 @@ impl Tail {
         }
         if let Some((_, agreed_at)) = self.agreed(self.next) {
             let patience = self.patience.max(round_trips);
-            let until = agreed_at + patience;
+            // In a burst, a body waits behind earlier ones. On a fast link no source has an excuse.
+            let queued_max = RENEW_EVERY.min(self.patience.saturating_sub(PAUSE) * QUEUE_FACTOR);
+            let queued = self.taken_at.since(agreed_at).min(queued_max);
+            let until = agreed_at + queued + patience;
             if now >= until {
                 self.patience = RENEW_EVERY.min(patience * 2);
                 self.calm_since = now;

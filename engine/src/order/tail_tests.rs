@@ -175,6 +175,26 @@ fn quick_small_bodies_do_not_make_it_fetch_each_long_one_twice() {
 }
 
 #[test]
+fn a_source_may_work_off_a_queue_only_on_a_link_that_has_been_slow() {
+    for (patience, expected) in [(PAUSE, 1), (ONE_WAY * 8, 20)] {
+        let mut follower = Follower::current();
+        follower.tail.patience = patience;
+        for decree in 1..=20 {
+            for node in follower.others {
+                follower.gets_digest(node, decree);
+            }
+        }
+        let taken = (1..=20).take_while(|decree| {
+            follower.now = follower.now + ONE_WAY * 3;
+            let waits = follower.step() == "wait";
+            follower.gets(follower.source, follower.message(*decree, 0));
+            waits && follower.step() == format!("[{decree}]")
+        });
+        assert_eq!(taken.count(), expected);
+    }
+}
+
+#[test]
 fn a_learner_that_skips_a_decree_begins_anew() {
     let mut follower = Follower::current();
     follower.gets_digest(follower.others[0], 2);
