@@ -52,6 +52,8 @@ pub(super) struct LiveProposals {
     /// When it pings again. None unless a missing body waits for a pong.
     ping_at: Option<Time>,
     trial: Option<Trial>,
+    /// The leader has long been silent, also in a trial.
+    is_cut_off: bool,
 }
 
 /// A time in which the leader has the learner's link to itself.
@@ -128,7 +130,10 @@ impl LiveProposals {
     ) -> Decree {
         let (now, interval) = (turn.now, turn.member.interval());
         let heard_at = turn.peers.status(leader).map(|(_, at)| at);
-        if leader == turn.member.me || heard_at.is_none_or(|at| now.since(at) > interval * 4) {
+        // Silence alone proves nothing: the learner's own fetches can starve the leader's link for seconds.
+        let is_silent = heard_at.is_none_or(|at| now.since(at) > interval * 4);
+        self.is_cut_off &= is_silent;
+        if leader == turn.member.me || heard_at.is_none() || self.is_cut_off {
             self.pings.clear();
             self.missed_up_to = self.missed_up_to.max(known);
         }
@@ -144,6 +149,7 @@ impl LiveProposals {
             number: 1,
         };
         let has_failed = self.has_failed_trial(next, patience);
+        self.is_cut_off |= has_failed && is_silent;
         let is_over = |(at, _): &mut (Time, Decree)| {
             Some(*at) <= answered || has_failed && now.since(*at) >= patience
         };

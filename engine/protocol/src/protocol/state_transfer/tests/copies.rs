@@ -81,6 +81,20 @@ fn a_learner_that_returns_under_load_receives_each_body_about_once() {
     }
 }
 
+/// With TCP, the connections to the sources can starve the leader's one for seconds.
+#[test]
+fn a_learner_that_fills_its_link_does_not_take_a_silent_leader_for_gone() {
+    let mut scene = on_link(NEAR, 5, 1 << 17);
+    scene.order(50, 2);
+    scene.propose_to_learner();
+    scene.run(|world| world.executed.0 >= 2);
+    scene.world.leader_sends_no_status = true;
+    scene.run(|world| world.executed.0 >= 30);
+    scene.world.leader_sends_no_status = false;
+    scene.run(|world| world.newest().since(world.executed) <= 2);
+    assert_eq!(scene.world.fetched_up_to.0, 50);
+}
+
 /// Votes overtake each proposal, so each decree opens a gap.
 #[test]
 fn a_learner_on_a_slow_link_does_not_fetch_what_the_leader_is_sending() {

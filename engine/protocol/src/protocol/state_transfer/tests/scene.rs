@@ -96,6 +96,7 @@ pub struct Surroundings {
     is_live: bool,
     pub proposes_wrong_bodies: bool,
     pub leader_ignores_pings: bool,
+    pub leader_sends_no_status: bool,
 }
 
 impl Scene {
@@ -140,6 +141,7 @@ impl Scene {
             is_live: false,
             proposes_wrong_bodies: false,
             leader_ignores_pings: false,
+            leader_sends_no_status: false,
         };
         let replica = Replica::new(setup).unwrap();
         let mut scene = Scene { replica, world };
@@ -231,7 +233,7 @@ impl Scene {
                     learned: world.newest(),
                     ..Status::default()
                 };
-                for node in (0..3).map(NodeId) {
+                for node in (world.leader_sends_no_status.into()..3).map(NodeId) {
                     let due = Due::Input(from(node, Message::Status(status)));
                     world.schedule(now + world.setting.one_way, due);
                 }
