@@ -49,6 +49,8 @@ pub(crate) struct Decided {
     /// Before protocol version 4, all ordered bytes count. None from then on.
     pub ordered_bytes: Option<u64>,
     pub requests: Vec<Request>,
+    /// It has a part of a client with a quota, or changes a quota. It may then expire without an operation.
+    pub concerns_quota: bool,
 }
 
 /// A correct learner has deleted decrees that it had.
@@ -83,6 +85,8 @@ struct Row {
     bytes: u64,
     /// The newest decree up to here that counts anything.
     last_counted: u64,
+    /// The same, or a later one that concerns a quota.
+    last_expiring: u64,
 }
 
 impl Ledger {
@@ -103,6 +107,10 @@ impl Ledger {
             last_counted: match counted {
                 0 => before.last_counted,
                 _ => self.newest() + 1,
+            },
+            last_expiring: match counted > 0 || decided.concerns_quota {
+                true => self.newest() + 1,
+                false => before.last_expiring,
             },
         });
         let beyond = self.beyond_retention();
@@ -175,7 +183,7 @@ impl Ledger {
         self.slowest_holder(self.beyond_retention()).is_some()
     }
 
-    /// The newest decree with an operation that the retention no longer covers, or 0.
+    /// The newest decree that can expire and that the retention no longer covers, or 0.
     fn beyond_retention(&self) -> u64 {
         let newest = self.newest();
         let beyond = match self.setting.map(|setting| setting.retention) {
@@ -183,7 +191,7 @@ impl Ledger {
             Some(Limit::Age(age)) => self.beyond_age(age, self.row(newest).time_ns),
             Some(Limit::Bytes(bytes)) => self.beyond_size(bytes, newest),
         };
-        self.row(beyond).last_counted
+        self.row(beyond).last_expiring
     }
 
     /// The first decree before `beyond` with the cursor of a consumer that is within the hold.

@@ -167,6 +167,19 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether a quota may count this request although followers do not get it, or begins with it.
+    pub(super) fn concerns_quota(&self, one: &OrderedRequest<'_>) -> bool {
+        let account = self.retaining.quotas.accounts.get(&one.client);
+        match one.request.kind {
+            RequestKind::Part => account.is_some_and(|it| it.quota.is_some()),
+            RequestKind::Admin => matches!(
+                ClusterRequest::parse(one.request.operation),
+                Some(ClusterRequest::Change { .. })
+            ),
+            _ => false,
+        }
+    }
+
     /// Returns whether the request has changed a quota.
     fn follow_change(&mut self, one: &OrderedRequest<'_>, execution: &Execution) -> bool {
         let request = Some(one.request).filter(|it| it.kind == RequestKind::Admin);

@@ -40,6 +40,7 @@ impl World<'_> {
         };
         let hostile = self.retaining.hostile.map(|place| self.clients[place].id());
         for one in requests_of(&execution.decree) {
+            decided.concerns_quota |= self.concerns_quota(&one);
             decided
                 .operations
                 .extend(one.streamed.as_ref().map(|it| it.len() as u64));
