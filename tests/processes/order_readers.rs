@@ -103,7 +103,8 @@ fn a_redis_client_may_pause_unless_it_blocks_its_own_pipeline() {
 #[ignore = "slow"]
 fn stalled_redis_clients_yield_their_memory_to_a_long_pipeline() {
     let mut testnet = Testnet::running(4, "");
-    let (client, redis) = (testnet.client(0), base_port(1));
+    let client = testnet.client(0);
+    let redis = base_port(1);
     let flags = format!("--memory 32MiB --redis 127.0.0.1:{redis}");
     let (process, _) = gateway_of(&mut testnet, &client, &flags);
     let value = "v".repeat(200_000);

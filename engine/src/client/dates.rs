@@ -123,7 +123,8 @@ impl Dates {
     }
 
     fn repeats(&mut self, pause_suffices: bool, now: Time) -> bool {
-        let (chosen, error_max) = (self.chosen(), self.error_max.unwrap_or_default());
+        let chosen = self.chosen();
+        let error_max = self.error_max.unwrap_or_default();
         let repeats = self.repeated.is_none_or(|(at, before)| {
             pause_suffices && now.since(at) > self.patience || lead(before, chosen) > error_max / 2
         });
@@ -226,7 +227,8 @@ mod tests {
     /// Nodes whose clocks were set back slow their time down, so what they said before a pause is wrong.
     #[test]
     fn clocks_that_follow_the_objections_repeat_the_calls_once() {
-        let (mut dates, now) = (dates(2), Time(0));
+        let mut dates = dates(2);
+        let now = Time(0);
         for node in (0..4).map(NodeId) {
             assert!(!dates.on_clock(node, NOON - SECOND * 5, now));
         }

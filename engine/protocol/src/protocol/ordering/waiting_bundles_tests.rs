@@ -279,7 +279,8 @@ fn tracked_retries_wait_for_no_room_and_no_share() {
 
 #[test]
 fn overlapping_large_retries_do_not_starve_the_large_bundles_of_others() {
-    let (mut waiting, tuning) = (WaitingBundles::default(), Tuning::default());
+    let mut waiting = WaitingBundles::default();
+    let tuning = Tuning::default();
     waiting.put(BOB, 1, 0).unwrap();
     for decree in 1..=2 {
         let retry = bundle(GREEDY, decree, 1, 200 << 10);

@@ -208,7 +208,8 @@ mod tests {
             timeout: MS * 10,
             longest: 1,
         };
-        let (mut sources, mut now) = (Sources::default(), Time(1));
+        let mut sources = Sources::default();
+        let mut now = Time(1);
         let nodes: NodeSet = (0..3).map(NodeId).collect();
         for (node, took) in nodes.iter().zip([MS, MS, MS * 100]) {
             let piece = u64::from(node.0);
