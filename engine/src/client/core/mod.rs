@@ -37,9 +37,10 @@ mod retries;
 mod sending;
 mod sessionless;
 mod tentative;
+mod turns;
 mod withdrawing;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use twostep_crypto::Scope;
@@ -48,6 +49,7 @@ use twostep_protocol::__private::Pacer;
 use self::claiming::DueClaims;
 use self::reading::Reads;
 use self::tentative::TentativeAnswers;
+use self::turns::Turns;
 use super::belief::Belief;
 use super::dates::Dates;
 use super::hurry::Hurry;
@@ -130,7 +132,7 @@ pub struct ClientCore {
     /// The session of the last reply. The next reply is often for the same session.
     last: (SessionId, u32),
     /// Sessions with calls that were never sent.
-    fresh: VecDeque<u32>,
+    fresh: Turns,
     /// Requests to close sessions, for the next flush.
     closing: Vec<Request<'static>>,
     /// When it last closed sessions because the quota is full.
@@ -216,7 +218,7 @@ impl ClientCore {
             by_id: BTreeMap::new(),
             by_nonce: BTreeMap::new(),
             last: (SessionId::NONE, 0),
-            fresh: VecDeque::new(),
+            fresh: Turns::default(),
             closing: Vec::new(),
             withdrawn_at: Time(0),
             claims: DueClaims::default(),
@@ -513,6 +515,19 @@ impl ClientCore {
         now: Time,
         take: impl FnOnce(&mut Session) -> Result<usize, CallRefused>,
     ) -> Result<Seq, CallRefused> {
+        let place = self.place_call(handle, kind, operation, take)?;
+        self.begin_call(handle.index, place, token, now);
+        Ok(self.sessions[handle.index()].calls[place].seq)
+    }
+
+    /// Returns the call's place in its session.
+    fn place_call(
+        &mut self,
+        handle: SessionHandle,
+        kind: RequestKind,
+        operation: &[u8],
+        take: impl FnOnce(&mut Session) -> Result<usize, CallRefused>,
+    ) -> Result<usize, CallRefused> {
         let (found, limit) = (operation.len(), self.request_bytes_max);
         let session = self.session_mut(handle).ok_or(CallRefused::Closed)?;
         match session.state {
@@ -528,9 +543,7 @@ impl ClientCore {
         let call = &mut session.calls[place];
         call.set_operation(operation);
         call.kind = kind;
-        let seq = call.seq;
-        self.begin_call(handle.index, place, token, now);
-        Ok(seq)
+        Ok(place)
     }
 
     /// Starts the timers of a call, and lists it for the next flush.
@@ -549,16 +562,6 @@ impl ClientCore {
         {
             let next = due.min(deadline).min(self.hurry.due(now, now));
             self.sweep_at = earlier(self.sweep_at, Some(next));
-        }
-    }
-
-    /// Lists a session for the next flush.
-    fn list(&mut self, index: u32) {
-        self.room_at = Some(Time(0));
-        let session = &mut self.sessions[index as usize];
-        if !session.listed {
-            session.listed = true;
-            self.fresh.push_back(index);
         }
     }
 

@@ -7,8 +7,9 @@ use twostep_protocol::__private::Room;
 
 use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
+use crate::client::session::Session;
 use crate::client::{CallRefused, ClientEffects, SessionHandle};
-use crate::message::batch::request_bytes;
+use crate::message::batch::{RequestKind, request_bytes};
 use crate::types::{NodeId, NodeSet, Time};
 
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
@@ -24,6 +25,18 @@ impl ClientCore {
         // With too few links no answer could come, and an unsent call still ends without doubt.
         let place = self.reachable().then(|| self.forwarder.0 % others.len())?;
         others.iter().nth(place)
+    }
+
+    /// Lists a session for the next flush.
+    pub(super) fn list(&mut self, index: u32) {
+        self.room_at = Some(Time(0));
+        let session = &mut self.sessions[index as usize];
+        if !session.listed {
+            session.listed = true;
+            let next = session.in_order(session.unsent).next();
+            let bytes = next.map_or(0, |place| session.calls[place].bytes().len());
+            self.fresh.push(index, bytes);
+        }
     }
 
     /// Closes sessions, and sends bundles of calls while the pacer allows it.
@@ -107,11 +120,9 @@ impl ClientCore {
             call.len() <= self.request_bytes_max,
             "this limit only grows"
         );
-        let seq = self.administer(handle, &[], token, now)?;
-        let session = &mut self.sessions[handle.index()];
-        let place = session.find(seq).expect("the call was just made");
-        session.calls[place].shared = Some(Arc::clone(call));
-        self.fresh_bytes += call.len();
+        let place = self.place_call(handle, RequestKind::Admin, &[], Session::take_next)?;
+        self.sessions[handle.index()].calls[place].shared = Some(Arc::clone(call));
+        self.begin_call(handle.index, place, token, now);
         Ok(())
     }
 
@@ -139,14 +150,17 @@ impl ClientCore {
     ) -> usize {
         let due = now + self.retry_time.wait();
         let mut bytes = 0;
-        while let Some(index) = self.fresh.front() {
-            let session = &mut self.sessions[*index as usize];
+        while let Some(index) = self.fresh.first() {
+            let session = &mut self.sessions[index as usize];
             let before = bytes;
             for place in session.in_order(session.unsent) {
                 let len = request_bytes(session.calls[place].bytes().len());
                 if bytes > 0 && bytes + len > room {
                     // Sessions take turns, or one that always has calls would keep all room.
-                    self.fresh.rotate_left(usize::from(bytes > before));
+                    if bytes > before {
+                        self.fresh.pop(bytes - before);
+                        self.fresh.push(index, len);
+                    }
                     return bytes;
                 }
                 bytes += len;
@@ -162,7 +176,7 @@ impl ClientCore {
                 call.is_void = false;
             }
             session.listed = false;
-            self.fresh.pop_front();
+            self.fresh.pop(bytes - before);
         }
         bytes
     }

@@ -1,5 +1,7 @@
 //! Tests of bundles, and of the bounds of calls and sessions.
 
+use std::collections::VecDeque;
+
 use super::*;
 
 #[test]

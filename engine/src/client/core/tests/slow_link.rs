@@ -172,6 +172,23 @@ fn no_copy_of_a_large_call_waits_behind_another() {
 }
 
 #[test]
+fn a_short_call_passes_a_burst_of_its_own_client() {
+    let mut client = Scene::new(FAST).client;
+    let (burst, other) = (client.session, SessionId::new(4, 0));
+    let light = client.core.open_session(1, client.now).unwrap();
+    let nonce = client.flush()[0].seq;
+    client.answers_open(&[0, 1], nonce, 4, Outcome::Opened(other));
+    let batch = std::sync::Arc::new(vec![7; LARGE]);
+    let called = client.core.call_shared(burst, &batch, 0, client.now);
+    called.unwrap();
+    for (session, bytes) in [(burst, LARGE), (light, 10)] {
+        let called = client.core.call(session, &vec![7; bytes], 0, client.now);
+        called.unwrap();
+    }
+    assert_eq!(client.flush()[0].session, other);
+}
+
+#[test]
 fn the_retries_of_many_small_calls_do_not_pile_up() {
     let mut scene = Scene::new(SLOW);
     for _ in 0..60 {
