@@ -12,8 +12,8 @@
 //!     └────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! The links *stay* full if at least half of the batches of the trial wait for room. After a short stall
-//! they do not. Shards would then carry the same load for ever, with one more delay.
+//! The links *stay* full if at least half of the batches of the trial wait: for room, or outside a LAN on
+//! the links. After a short stall they do not. Shards would then carry the same load for ever, with one more delay.
 //!
 //! Shards *help* if they carry a fifth more than whole bodies did, or if they carry about as much and
 //! nothing waits. A burst that ends during a trial spoils it, so on long routes the leader rests only
@@ -32,6 +32,10 @@ const FULL_FOR: Duration = Duration::from_secs(10);
 /// A trial takes this many round trips, but not less than [`TRIAL_MIN`].
 const TRIAL_ROUNDS: u32 = 8;
 const TRIAL_MIN: Duration = Duration::from_millis(200);
+/// A batch is acknowledged as a whole, so a few long ones give a false rate. A trial lasts for this many
+/// of them, up to [`LONG_TRIAL_MAX`].
+const TRIAL_BATCHES: u32 = 12;
+const LONG_TRIAL_MAX: Duration = Duration::from_secs(1);
 /// The windows grow for as long as this many trials. The links between the other acceptors were almost
 /// idle, and TCP needs about ten round trips to fill a fast one.
 const OPEN_TRIALS: u32 = 2;
@@ -76,6 +80,8 @@ enum State {
 struct Trial {
     begun: Time,
     span: Duration,
+    /// Whether long batches have lengthened it.
+    is_long: bool,
     /// What was acknowledged when it began. Bytes.
     acknowledged: u64,
 }
@@ -102,7 +108,9 @@ impl ShardBenefit {
             self.freed_at = Some(now);
         }
         if let State::TryWhole(_, waits) = &mut self.state {
-            *waits += if self.freed_at == Some(now) { 1 } else { -1 };
+            // Grants keep the leader's own queue short. The batches then wait on the links.
+            let has_waited = self.freed_at == Some(now) || !self.near && links.queues();
+            *waits += if has_waited { 1 } else { -1 };
         }
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
@@ -123,8 +131,13 @@ impl ShardBenefit {
                 State::Whole
             }
             State::TryWhole(trial, _) => {
-                // The trial may have begun while the window still opened.
-                let least = links.rate() / 8 * 7;
+                // The trial may have begun while the window still opened, or outlasted a burst. The highest
+                // rate of long batches is far too high.
+                let least = if trial.is_long && !self.near {
+                    links.rate() / 4
+                } else {
+                    links.rate() / 8 * 7
+                };
                 let steady = |rate: &u64| !self.near || *rate >= least;
                 match trial.rate(links, now).filter(steady) {
                     Some(rate) => {
@@ -195,9 +208,16 @@ impl ShardBenefit {
 
 impl Trial {
     fn new(links: &CongestionWindow, now: Time) -> Trial {
+        let rounds = (links.round_trip() * TRIAL_ROUNDS).max(TRIAL_MIN);
+        let batches = links
+            .longest_takes()
+            .saturating_mul(TRIAL_BATCHES)
+            .min(LONG_TRIAL_MAX);
+        let is_long = batches > rounds && links.is_near != Some(true);
         Trial {
             begun: now,
-            span: (links.round_trip() * TRIAL_ROUNDS).max(TRIAL_MIN),
+            span: if is_long { batches } else { rounds },
+            is_long,
             acknowledged: links.acknowledged(),
         }
     }
@@ -229,14 +249,30 @@ mod tests {
         ms_of_shards_if(|_| true, 1, with_shards) / 1000
     }
 
-    /// `together`: how many batches leave at once.
+    /// Among distant nodes, whose links always have a queue.
     fn ms_of_shards_if(
         waits: impl Fn(u64) -> bool,
         together: u32,
         with_shards: impl Fn(u64) -> u64,
     ) -> u64 {
+        ms_of_shards(
+            ShardBenefit::default(),
+            |_| true,
+            waits,
+            together,
+            with_shards,
+        )
+    }
+
+    /// `together`: how many batches leave at once.
+    fn ms_of_shards(
+        mut benefit: ShardBenefit,
+        queues: impl Fn(u64) -> bool,
+        waits: impl Fn(u64) -> bool,
+        together: u32,
+        with_shards: impl Fn(u64) -> u64,
+    ) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
-        let mut benefit = ShardBenefit::default();
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
         for ms in 0..100_000 {
             let now = Time(ms * MS);
@@ -247,7 +283,7 @@ mod tests {
                 links.on_sent(sent, BATCH, true, now);
             }
             // The first batch travels alone, and others wait for those before them.
-            let in_flight = if ms < 5 { 1 } else { 40 };
+            let in_flight = if ms < 5 || !queues(ms) { 1 } else { 40 };
             acknowledged = (sent.saturating_sub(in_flight)).max(acknowledged);
             links.on_acknowledged_up_to(acknowledged, now);
             if waits(ms) {
@@ -265,7 +301,30 @@ mod tests {
 
     #[test]
     fn short_stalls_begin_no_shards() {
-        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, 1, |_| 1), 0);
+        let stalls = |ms| ms % 3000 < 80;
+        let near = ShardBenefit {
+            near: true,
+            ..ShardBenefit::default()
+        };
+        assert_eq!(ms_of_shards(near, |_| true, stalls, 1, |_| 1), 0);
+        let distant = ShardBenefit::default();
+        assert_eq!(ms_of_shards(distant, stalls, stalls, 1, |_| 1), 0);
+    }
+
+    #[test]
+    fn a_queue_on_distant_links_begins_shards_although_grants_keep_batches_from_waiting() {
+        assert!(ms_of_shards_if(|ms| ms % 1000 == 500, 1, |_| 4) > 95_000);
+    }
+
+    #[test]
+    fn a_trial_lasts_for_several_long_batches() {
+        let span = |bytes| {
+            let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
+            links.expect_rate(2_000_000);
+            links.on_sent(1, bytes, true, Time(0));
+            Trial::new(&links, Time(0)).span.as_millis()
+        };
+        assert_eq!([10_000, 100_000, 1_000_000].map(span), [200, 600, 1000]);
     }
 
     #[test]
