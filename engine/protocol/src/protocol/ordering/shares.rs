@@ -25,6 +25,9 @@ const SHARE_PER_US: usize = 256;
 /// How long the demand of an idle client counts. Otherwise a flood would fill the pipeline between
 /// two of its calls. A client that calls once a second bounds the others for a tenth of the time.
 pub(super) const DEMAND_LASTS: Duration = Duration::from_millis(100);
+/// Until then it still holds back the others' small bundles, by their number. Otherwise thousands of
+/// them could gather before its next call.
+const LAPSED_LASTS: Duration = Duration::from_secs(10);
 
 /// All amounts are bytes by cost.
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub(super) struct Shares {
     clients: BTreeMap<ClientId, Load>,
     /// The demands that count, the least first.
     demands: BTreeSet<(usize, ClientId)>,
+    /// The demands that have lapsed lately, the least first.
+    lapsed: BTreeSet<(usize, ClientId)>,
     /// What was proposed and not acknowledged, ascending by decree.
     in_flight: VecDeque<InFlight>,
     /// The decree in flight with a bundle that cost more than the share.
@@ -47,6 +52,8 @@ struct Load {
     /// What waited or was in flight when its newest bundle arrived.
     demand: usize,
     in_flight: usize,
+    /// How many bundles that is.
+    bundles: usize,
     /// When a bundle last arrived or was acknowledged.
     active_at: Time,
 }
@@ -84,6 +91,7 @@ impl Shares {
     pub fn on_arrival(&mut self, client: ClientId, waiting: usize, now: Time) {
         let load = self.clients.entry(client).or_default();
         self.demands.remove(&(load.demand, client));
+        self.lapsed.remove(&(load.demand, client));
         load.demand = waiting + load.in_flight;
         load.active_at = now;
         self.demands.insert((load.demand, client));
@@ -91,8 +99,13 @@ impl Shares {
 
     /// Whether a bundle of this cost may be proposed now.
     pub fn allows(&self, client: ClientId, cost: usize) -> bool {
-        let in_flight = self.clients[&client].in_flight;
-        in_flight + cost <= self.share() || in_flight == 0 && self.oversize.is_none()
+        let load = &self.clients[&client];
+        let lapsed = self.lapsed.first().filter(|_| cost < SHARE_MIN);
+        let is_crowded = lapsed.is_some_and(|(demand, _)| {
+            (load.bundles + 1) * BUNDLE_COST > self.least_share().max(*demand)
+        });
+        load.in_flight + cost <= self.share() && !is_crowded
+            || load.in_flight == 0 && self.oversize.is_none()
     }
 
     pub fn on_proposed(&mut self, bundle: InFlight) {
@@ -102,6 +115,7 @@ impl Shares {
         }
         let load = self.clients.get_mut(&bundle.client).expect("it arrived");
         load.in_flight += bundle.cost;
+        load.bundles += 1;
         self.in_flight.push_back(bundle);
     }
 
@@ -113,6 +127,7 @@ impl Shares {
             self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
             let load = self.clients.get_mut(&done.client).expect("it arrived");
             load.in_flight -= done.cost;
+            load.bundles -= 1;
             load.active_at = now;
             on_done(&done);
         }
@@ -121,17 +136,23 @@ impl Shares {
             && load.in_flight == 0
             && now.since(load.active_at) > DEMAND_LASTS
         {
-            self.demands.pop_first();
+            self.lapsed.extend(self.demands.pop_first());
+        }
+        while let Some(load) = self.lapsed.first().map(|(_, id)| &self.clients[id])
+            && now.since(load.active_at) > LAPSED_LASTS
+        {
+            self.lapsed.pop_first();
         }
     }
 
     fn share(&self) -> usize {
-        let Some((least_demand, _)) = self.demands.first() else {
-            return usize::MAX;
-        };
+        let least_demand = self.demands.first().map(|(demand, _)| *demand);
+        least_demand.map_or(usize::MAX, |demand| demand.max(self.least_share()))
+    }
+
+    fn least_share(&self) -> usize {
         let round_trip = self.fastest.unwrap_or_default().max(self.ping);
         let micros = usize::try_from(round_trip.as_micros()).unwrap_or(usize::MAX);
-        let least = SHARE_MIN.saturating_add(micros.saturating_mul(SHARE_PER_US));
-        least.max(*least_demand)
+        SHARE_MIN.saturating_add(micros.saturating_mul(SHARE_PER_US))
     }
 }

@@ -215,6 +215,26 @@ fn a_light_client_bounds_a_flood_only_while_it_is_around() {
 }
 
 #[test]
+fn tiny_bundles_do_not_gather_between_the_calls_of_a_rare_client() {
+    let mut waiting = WaitingBundles::default();
+    waiting.put(BOB, 0, 0).unwrap();
+    waiting.next(1, Time(0));
+    waiting.on_progress(Decree(1), Time(1000));
+    // The flood's own demand lapses, too, and does not displace the other one.
+    waiting.put(GREEDY, 0, 0).unwrap();
+    waiting.next(2, Time(1000));
+    waiting.on_progress(Decree(2), Time(2000));
+    waiting.on_progress(Decree(2), Time(0) + Duration::from_millis(500));
+    (1..1000).for_each(|seq| waiting.put(GREEDY, seq, 0).unwrap());
+    let taken = [(3, 1), (4, 9), (5, 11)].map(|(decree, seconds)| {
+        let now = Time(0) + Duration::from_secs(seconds);
+        waiting.on_progress(Decree(decree - 1), now);
+        waiting.next(decree, now).len()
+    });
+    assert!(taken[..2] == [8, 8] && taken[2] >= 100, "{taken:?}");
+}
+
+#[test]
 fn a_flood_has_as_much_in_flight_as_its_neighbour_asks_for() {
     let mut waiting = WaitingBundles::default();
     (0..100).for_each(|seq| waiting.put(GREEDY, seq, 200 << 10).unwrap());
