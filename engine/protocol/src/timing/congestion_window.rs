@@ -165,10 +165,29 @@ impl CongestionWindow {
         let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
         let batch = self.batch_of(window);
+        let needed = self.in_flight_bytes + batch.min(waiting as u64);
         let fits =
-            self.in_flight_bytes + batch.min(waiting as u64) <= window && self.next_at <= now;
+            self.next_at <= now && (needed <= window || self.fits_behind_item(needed, window));
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
+    }
+
+    /// One item may fill a client's window, and the links would be idle until its answer. So it counts
+    /// only against a grant.
+    fn fits_behind_item(&self, needed: u64, window: u64) -> bool {
+        let is_granted = self.granted < u64::MAX && needed <= self.granted;
+        is_granted && self.longest() * 2 > window && needed <= window + self.longest()
+    }
+
+    /// The bytes of the longest batch in flight.
+    fn longest(&self) -> u64 {
+        let lengths = self.in_flight.iter().map(|batch| batch.bytes);
+        lengths.max().unwrap_or(0)
+    }
+
+    /// How long the links need to carry the longest batch in flight.
+    pub(crate) fn longest_takes(&self) -> Duration {
+        time_for(self.longest(), self.rate())
     }
 
     /// The largest batch while the window has room. Bytes.

@@ -98,6 +98,23 @@ fn a_first_batch_that_was_slow_by_chance_leaves_no_long_queue() {
 }
 
 #[test]
+fn a_second_long_item_follows_the_first_if_the_grant_allows_it() {
+    const ITEM: usize = 200_000;
+    let items_sent = |granted| {
+        let mut window = CongestionWindow::new(512, ROUND_TRIP_MIN);
+        window.limit(granted);
+        let send = |number: &u64| {
+            let has_room = window.room(Time(0)).is_some();
+            window.on_sent(*number, ITEM, true, Time(0));
+            has_room
+        };
+        (1..).take_while(send).count()
+    };
+    let grants = [None, Some(150_000), Some(250_000), Some(1 << 30)];
+    assert_eq!(grants.map(items_sent), [1, 1, 2, 2]);
+}
+
+#[test]
 fn distant_clients_get_what_the_window_has_left() {
     let window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
     let (idle, full) = (window.bytes_of_clients(0), window.bytes_of_clients(1 << 30));

@@ -18,6 +18,8 @@ pub mod checkpoint;
 mod checkpointing;
 mod clocks;
 mod execution_pace;
+#[cfg(test)]
+mod grant_tests;
 mod grants;
 mod idle_laggards;
 pub mod learner;

@@ -353,7 +353,15 @@ impl Proposer {
         let (waiting, window) = (&self.waiting, &self.pacer.window);
         let total = window.bytes_of_clients(waiting.ready_bytes() as u64);
         let part = (self.grants).part_of(total, waiting.active(), waiting.loads(), every, now);
-        let bytes = part.max(self.pacer.first_grant(listed()));
+        // A client whose calls fill its part would stop after each one, and leave the links idle.
+        let long = waiting.long_bytes(client) as u64;
+        let is_queue_short = waiting.ready_bytes() as u64 <= window.bytes() + long;
+        let extra = if long * 2 > part && is_queue_short {
+            long
+        } else {
+            0
+        };
+        let bytes = (part + extra).max(self.pacer.first_grant(listed()));
         Some(u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 

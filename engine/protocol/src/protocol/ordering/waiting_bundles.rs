@@ -85,6 +85,8 @@ struct Client {
     /// The bytes that were proposed, and that the gate has not reported back.
     unmetered_bytes: u64,
     credit: Option<u64>,
+    /// The length of a long bundle of it, and what `taken` was with that one.
+    long: (usize, u64),
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +112,12 @@ impl Size {
 impl Client {
     fn next(&self) -> Option<&Waiting> {
         self.queues.iter().find_map(|queue| queue.waiting.front())
+    }
+
+    /// About the length of its longest bundle that waits or is in flight.
+    fn long_bytes(&self) -> usize {
+        let (bytes, number) = self.long;
+        if number > self.done { bytes } else { 0 }
     }
 
     /// Whether its next bundle has to wait for the gate.
@@ -161,6 +169,7 @@ impl WaitingBundles {
         }
         self.active += usize::from(client.taken == client.done);
         client.taken += 1;
+        let bytes = bundle.len();
         let waiting = Waiting {
             cost: cost_of(&bundle),
             bundle,
@@ -169,6 +178,9 @@ impl WaitingBundles {
         queue.size.add(&waiting);
         all.add(&waiting);
         queue.waiting.push_back(waiting);
+        if bytes * 2 >= client.long_bytes() {
+            client.long = (bytes, client.taken);
+        }
         let cost = client.queues.iter().map(|queue| queue.size.cost).sum();
         self.shares.on_arrival(id, cost, now);
         self.line_up(id);
@@ -303,6 +315,10 @@ impl WaitingBundles {
             let ready = client.queues.iter().filter(|_| client.has_turn);
             client.in_flight_bytes + ready.map(|queue| queue.size.bytes).sum::<usize>()
         })
+    }
+
+    pub fn long_bytes(&self, id: ClientId) -> usize {
+        self.clients.get(&id).map_or(0, Client::long_bytes)
     }
 
     /// How many clients have bundles that wait or are in flight.
