@@ -380,6 +380,23 @@ fn a_relayed_retry_takes_its_turn_before_the_clients_own_flood() {
 }
 
 #[test]
+fn a_relayed_retry_still_needs_its_lookup_after_its_client_was_held() {
+    let mut leader = Node::new(LEADER);
+    let relayed = leader.next_bundle(RequestKind::Operation);
+    let message = Message::Submit {
+        retry: true,
+        bundle: relayed.bytes(),
+    };
+    leader.node.receive(2, message);
+    leader.executes(Some(id()), wasting(Waste::Refused, 2 * MIB));
+    assert_eq!(leader.notes().lookups, [relayed.digest()]);
+    leader.executes(Some(id()), appending(2 * MIB));
+    leader.wait(1);
+    let notes = leader.notes();
+    assert_eq!((notes.proposals, notes.lookups), (0, vec![]));
+}
+
+#[test]
 fn a_lower_quota_leaves_no_debt_that_was_permitted_before() {
     let mut leader = Node::new(LEADER);
     let with_room = |room_bytes, usage| Usage {

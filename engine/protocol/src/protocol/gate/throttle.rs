@@ -118,15 +118,17 @@ impl Throttle {
         mark("gate.headroom_used_up");
         self.held.insert(client, HeldBundles::default());
         // Other proposers may track the retries, so those go first.
-        let mut bundles = Vec::from_iter(waiting.bundles_of(client).cloned());
+        let relayer = |bundle| waiting.only_relayed_by(bundle, turn.member.me);
+        let tracked = waiting.bundles_of(client);
+        let mut bundles = Vec::from_iter(tracked.map(|bundle| (relayer(bundle), bundle.clone())));
         waiting.keep_clients(|other| other != client);
         proposer.drop_waiting(client, |bundle| {
-            bundles.push(bundle.clone());
+            bundles.push((None, bundle.clone()));
             true
         });
-        for bundle in bundles {
-            // The client retries what finds no room.
-            let _: Result<_, _> = self.hold(None, bundle, turn);
+        for (relayer, bundle) in bundles {
+            // The client or the relayer repeats what finds no room.
+            let _: Result<_, _> = self.hold(relayer, bundle, turn);
         }
     }
 

@@ -403,6 +403,15 @@ impl WaitingRequests {
             .collect()
     }
 
+    /// A proposer that has relayed a tracked request of the bundle, which its client has not sent to `me`.
+    pub(crate) fn only_relayed_by(&self, bundle: &Bundle, me: NodeId) -> Option<NodeId> {
+        let own = self.clients.get(&bundle.view().client)?;
+        let names = names_in(bundle);
+        let mut tracked = names.iter().filter_map(|name| own.requests.get(name));
+        let relayed = tracked.find(|request| !request.relayers.contains(me))?;
+        relayed.relayers.iter().next()
+    }
+
     /// Since when the oldest request waits.
     pub(crate) fn since(&self) -> Option<Time> {
         self.oldest().of_all()
