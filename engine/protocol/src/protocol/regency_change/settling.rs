@@ -149,3 +149,64 @@ pub(super) fn ask_for_receipt(
         look_up(client, names, turn);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::Admission;
+    use crate::machine::Input;
+    use crate::message::batch::{Request, RequestKind};
+    use crate::message::{RegencyVote, Report};
+    use crate::protocol::testing::{Effect, TestNode, bundle, client, sign, six};
+    use crate::types::{Decree, Regency};
+
+    #[test]
+    fn a_new_leader_orders_an_inherited_retry_only_after_its_lookup() {
+        let mut node = TestNode::one_of_six(1, Admission::Mac, |proposals: &mut u32, effect| {
+            *proposals += u32::from(matches!(effect, Effect::Send(_, Message::Propose { .. })));
+        });
+        let scope = six(Admission::Mac).scope();
+        let id = client().public().client_id();
+        let open = Request {
+            kind: RequestKind::Open,
+            session: SessionId::opening(Decree(0)),
+            seq: Seq(1),
+            operation: b"",
+        };
+        let retry = bundle(&scope, id, [open], |writer| {
+            writer.finish_signed(&scope, client().signing());
+        });
+        let relayed = Message::Submit {
+            retry: true,
+            bundle: retry.bytes(),
+        };
+        node.receive(2, relayed);
+        let regency = Regency(1);
+        for from in [0, 2, 3] {
+            let vote = sign(&scope, from, RegencyVote { regency });
+            node.receive(from.into(), Message::RegencyVote(vote.signed().clone()));
+        }
+        for from in [0, 2, 3, 4, 5] {
+            let report = Report {
+                regency,
+                low: None,
+                plan: None,
+                votes: Vec::new(),
+            };
+            let report = sign(&scope, from, report).signed().clone();
+            node.receive(from.into(), Message::Report(Box::new(report)));
+        }
+        node.step(Input::Tick);
+        assert_eq!(node.take_notes(), (0, vec![]));
+
+        let mut receipt = Vec::new();
+        RequestNames::write(RECEIPT.0, RECEIPT.1, &mut receipt);
+        RequestNames::write(SessionId::NONE, Seq(1), &mut receipt);
+        node.step(Input::Settled {
+            asker: NodeId(1),
+            names: RequestNames::new(id, &receipt).expect("names"),
+        });
+        node.step(Input::Tick);
+        assert_eq!(node.take_notes(), (1, vec![]));
+    }
+}
