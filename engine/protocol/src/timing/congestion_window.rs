@@ -47,6 +47,8 @@ const BATCHES: u64 = 12;
 /// Once the links are full, the queue takes half a round trip, up to this. A probe doubles it, and many
 /// routers drop what would wait for more than 100 ms.
 const QUEUE_MAX: Duration = Duration::from_millis(40);
+/// Behind an item that takes more round trips than this, one idle round trip costs less than a second item's queue.
+const ITEM_ROUNDS_MAX: u32 = 6;
 /// A measured rate counts for one to two periods of this many round trips.
 const PERIOD_ROUNDS: u32 = 8;
 const PROBE_ROUNDS: u32 = 2;
@@ -172,11 +174,16 @@ impl CongestionWindow {
         (fits || self.in_flight.is_empty()).then_some(batch)
     }
 
-    /// One item may fill a client's window, and the links would be idle until its answer. So it counts
-    /// only against a grant.
+    /// One item may fill the window, and the links would be idle until its answer. So another may follow
+    /// it: within a client's grant, or on the long route of a leader.
     fn fits_behind_item(&self, needed: u64, window: u64) -> bool {
-        let is_granted = self.granted < u64::MAX && needed <= self.granted;
-        is_granted && self.longest() * 2 > window && needed <= window + self.longest()
+        let may_follow = if self.granted < u64::MAX {
+            needed <= self.granted
+        } else {
+            let is_short = self.longest_takes() <= self.round_trip * ITEM_ROUNDS_MAX;
+            self.is_near == Some(false) && window > 0 && is_short
+        };
+        may_follow && self.longest() * 2 > window && needed <= window + self.longest()
     }
 
     /// The bytes of the longest batch in flight.

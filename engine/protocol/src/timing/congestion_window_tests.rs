@@ -115,6 +115,26 @@ fn a_second_long_item_follows_the_first_if_the_grant_allows_it() {
 }
 
 #[test]
+fn a_distant_leader_keeps_its_link_busy_behind_a_long_item() {
+    let items_sent = |is_near, bytes| {
+        let mut window = CongestionWindow::new(512, ROUND_TRIP_MIN);
+        window.is_near = Some(is_near);
+        window.round_trip = Duration::from_millis(30);
+        window.measure_at = Time(u64::MAX);
+        window.expect_rate(2_000_000);
+        let send = |number: &u64| {
+            let has_room = window.room(Time(0)).is_some();
+            window.on_sent(*number, bytes, false, Time(0));
+            has_room
+        };
+        (1..).take_while(send).count()
+    };
+    assert_eq!(items_sent(false, 200_000), 2);
+    assert_eq!(items_sent(false, 1_000_000), 1, "it takes 16 round trips");
+    assert_eq!(items_sent(true, 200_000), 1);
+}
+
+#[test]
 fn distant_clients_get_what_the_window_has_left() {
     let window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
     let (idle, full) = (window.bytes_of_clients(0), window.bytes_of_clients(1 << 30));
