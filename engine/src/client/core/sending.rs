@@ -160,6 +160,8 @@ impl ClientCore {
                     if bytes > before {
                         self.fresh.pop(bytes - before);
                         self.fresh.push(index, len);
+                    } else {
+                        self.fresh.keep_first();
                     }
                     return bytes;
                 }

@@ -46,6 +46,13 @@ impl Turns {
         }
     }
 
+    /// The first session did not fit into a bundle. Later calls must not pass it.
+    pub fn keep_first(&mut self) {
+        if self.due_long().is_some() {
+            self.passed = usize::MAX;
+        }
+    }
+
     fn due_long(&self) -> Option<u32> {
         let (session, bytes) = *self.long.front()?;
         (self.short.is_empty() || self.passed >= bytes).then_some(session)
@@ -55,6 +62,18 @@ impl Turns {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_call_that_did_not_fit_begins_the_next_bundle() {
+        let mut turns = Turns::default();
+        turns.push(0, 1 << 20);
+        turns.keep_first();
+        turns.push(1, 100);
+        assert_eq!(turns.first(), Some(0));
+        turns.pop(1 << 20);
+        turns.push(2, 1 << 20);
+        assert_eq!(turns.first(), Some(1));
+    }
 
     #[test]
     fn short_calls_pass_a_long_one_by_its_length() {

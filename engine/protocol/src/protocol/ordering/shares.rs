@@ -25,8 +25,8 @@ const SHARE_PER_US: usize = 256;
 /// How long the demand of an idle client counts. Otherwise a flood would fill the pipeline between
 /// two of its calls. A client that calls once a second bounds the others for a tenth of the time.
 pub(super) const DEMAND_LASTS: Duration = Duration::from_millis(100);
-/// Until then it still holds back the others' small bundles, by their number. Otherwise thousands of
-/// them could gather before its next call.
+/// For this long, a lapsed demand still bounds the number of the others' small bundles. Otherwise
+/// thousands of them could gather before its client's next call.
 const LAPSED_LASTS: Duration = Duration::from_secs(10);
 
 /// All amounts are bytes by cost.
