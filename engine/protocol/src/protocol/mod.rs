@@ -524,6 +524,7 @@ impl SubProtocols {
             ordering,
             &mut self.auth,
             self.round_trips.recent(leader),
+            self.restart.lacks_filler(ordering, turn),
             turn,
         );
         change.renew_lease(ordering.regency, turn);

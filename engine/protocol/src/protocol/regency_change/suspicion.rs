@@ -6,7 +6,7 @@
 //! | a waiting request is overdue | suspect |
 //! | the leader is slow ([`turn_around`](super::turn_around)) | suspect |
 //! | the leader has held back the agreed time for T and the allowance (`agreed_time`) | suspect |
-//! | the leader says that it lost its disk, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
+//! | the leader says that it lost its disk, is silent while a node needs NOOPs, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
 //! | a client does not sign a bundle that f+1 acceptors cannot verify ([`auth_failures`](crate::protocol::client_auth::auth_failures)) | the leader suspects itself |
 //! | the leader proposes two values for one decree | suspect at once |
 //! | suspect | make a signed vote, store it, then send it, and retransmit it until the regency is entered |
@@ -233,6 +233,7 @@ impl RegencyChange {
         ordering: &Ordering,
         auth: &mut ClientAuth,
         trips: RecentRoundTrips,
+        lacks_filler: bool,
         turn: &mut Turn<'_>,
     ) {
         let (now, member) = (turn.now, turn.member);
@@ -269,6 +270,7 @@ impl RegencyChange {
         let wakes = ordering.agreed_time.keeps_waiting(now, member);
         let open = suspicion.open_votes.keep_waiting(common);
         let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes || open;
+        let owed = owed || lacks_filler;
         // The gate may have granted the leader time for a request.
         let is_due = suspicion.waiting.since().is_some_and(|since| since <= now);
         let waits = is_due || lacks || owed;
@@ -473,7 +475,10 @@ mod tests {
 
     use super::*;
     use crate::configuration::Admission;
+    use crate::machine::Input;
+    use crate::message::Status;
     use crate::message::batch::Batch;
+    use crate::protocol::restart::rejoin::fill_window;
     use crate::protocol::testing::{
         Effect, TestNode, batch, bundle, client, identity, request, six,
     };
@@ -527,6 +532,35 @@ mod tests {
         let second = vec![Refusal::SecondValue];
         assert_eq!(propose(&other), (vec![Regency(1)], second.clone()));
         assert_eq!(propose(&other), (vec![], second));
+    }
+
+    #[test]
+    fn an_idle_cluster_replaces_a_silent_leader_for_a_node_that_needs_noops() {
+        let is_suspected = |is_damaged, has_lost_disk, is_leader_up| {
+            let mut node = node();
+            let replica = &node.replica;
+            let status = (replica.protocols.ordering).status(&replica.member, Time(0), false);
+            if is_damaged {
+                fill_window(replica);
+            }
+            let other = Status {
+                abstaining: has_lost_disk,
+                ..status
+            };
+            for tick in 0..50 {
+                if is_leader_up || tick == 0 {
+                    node.receive(0, Message::Status(status));
+                }
+                node.receive(4, Message::Status(other));
+                node.now = node.now + Duration::from_millis(100);
+                node.step(Input::Tick);
+            }
+            !node.take_notes().0.is_empty()
+        };
+        assert!(is_suspected(true, false, false));
+        assert!(is_suspected(false, true, false));
+        assert!(!is_suspected(true, true, true));
+        assert!(!is_suspected(false, false, false));
     }
 
     #[test]

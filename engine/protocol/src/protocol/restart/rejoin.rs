@@ -37,6 +37,9 @@ const ANSWER_BYTES: usize = 1024;
 /// The longest pause before a leader fills again for the same node. In intervals.
 const FILL_AGAIN_INTERVALS: u32 = 64;
 
+/// A leader that has sent no status for this long will fill nothing.
+const SILENT_INTERVALS: u32 = 3;
+
 /// How a leader fills the order for one node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Filling {
@@ -196,6 +199,21 @@ impl Restart {
         let wished = Decree(self.window_filled_at.load(Relaxed));
         let wished = (wished > ordering.checkpoints.low).then_some(wished);
         wished.max(self.time_fills(ordering, turn))
+    }
+
+    /// Whether a node needs NOOPs, and the leader is silent. A liar may ask for them, so a leader that is
+    /// up is not judged by this.
+    pub(crate) fn lacks_filler(&self, ordering: &Ordering, turn: &Turn<'_>) -> bool {
+        let member = turn.member;
+        let leader = member.configuration.leader(ordering.regency);
+        let heard = turn.peers.status(leader);
+        let patience = member.interval() * SILENT_INTERVALS;
+        if leader == member.me || heard.is_some_and(|(_, at)| turn.now.since(at) < patience) {
+            return false;
+        }
+        let wished = Decree(self.window_filled_at.load(Relaxed));
+        let lost = without_disks(member, turn.peers, ordering.disk_history);
+        wished > ordering.checkpoints.low || lost.iter().any(|node| node != member.me)
     }
 
     /// Begins the fills whose pauses are over. Returns where the highest one ends.
