@@ -21,6 +21,8 @@ pub(super) const STREAMS_MAX: usize = 64;
 const LARGE_READS_MAX: usize = 16;
 /// The shared tail gets this much of any budget, and so do the streams that lag.
 const SHARE_BYTES_MIN: usize = 4 << 20;
+/// With their text, the shared tail then holds about 14 MB of operations. So a burst scatters no streams.
+const TAIL_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Order {
     pub sessions: Arc<SessionPool>,
@@ -43,14 +45,15 @@ impl Order {
         metrics: Arc<Metrics>,
         is_ending: watch::Sender<bool>,
     ) -> Arc<Order> {
-        let eighth = crate::budget::bytes_max() / 8;
+        let half = crate::budget::bytes_max() / 2;
+        let tail_bytes = (half / 2).clamp(SHARE_BYTES_MIN, TAIL_BYTES_MAX);
         Arc::new(Order {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             large_reads: Semaphore::new(LARGE_READS_MAX),
             commits: CommitJoiner::new(Arc::clone(&sessions)),
             ends: Ends::default(),
-            leases: LeasePool::new((3 * eighth).max(SHARE_BYTES_MIN)),
-            tail: SharedTail::new(Arc::clone(&sessions), eighth.max(SHARE_BYTES_MIN)),
+            leases: LeasePool::new(half.saturating_sub(tail_bytes).max(SHARE_BYTES_MIN)),
+            tail: SharedTail::new(Arc::clone(&sessions), tail_bytes),
             sequencer: Sequencer::new(Arc::clone(&sessions), is_ending.clone()),
             newest: Newest::new(Arc::clone(&sessions)),
             sessions,

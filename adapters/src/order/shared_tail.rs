@@ -16,8 +16,7 @@ use super::place::Place;
 use super::slice::Fields;
 use crate::budget::StreamAccount;
 
-/// A stream that lags by more reads the order by itself. Bytes.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const WINDOW_BYTES_MAX: usize = 16 << 20;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct SharedTail {
@@ -86,9 +85,10 @@ impl Pieces {
 }
 
 impl SharedTail {
+    /// A stream that lags by more than `bytes_max` reads the order by itself.
     pub fn new(sessions: Arc<SessionPool>, bytes_max: usize) -> SharedTail {
         let pieces = watch::Sender::new(Pieces {
-            bytes_max: bytes_max.min(KEPT_BYTES_MAX),
+            bytes_max,
             ..Pieces::default()
         });
         SharedTail { sessions, pieces }
@@ -139,7 +139,7 @@ async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), F
     let mut follower = client.follow(StreamStart::Newest).await?;
     pieces.send_modify(|it| it.begin(Some(Place::behind(passed(&follower)))));
     let (bytes_max, mut account) = (pieces.borrow().bytes_max, StreamAccount::default());
-    set_window(&mut follower, bytes_max);
+    set_window(&mut follower, bytes_max.min(WINDOW_BYTES_MAX));
     loop {
         let mut piece = Piece::read(&mut follower).await?;
         for fields in [Fields::Plain, Fields::Details] {

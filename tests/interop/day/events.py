@@ -60,6 +60,7 @@ class Events:
         began = time.monotonic()
         await asyncio.gather(*(caller.append_batch(name, key, events) for key, events in batches.items()))
         caller.close()
+        print(f"{name} was acknowledged within {time.monotonic() - began:.1f} s", flush=True)
 
         async def slowest() -> int:
             nodes = await asyncio.gather(*map(self._executed, NODES))
