@@ -11,7 +11,9 @@ use crate::message::{
     ProofOfLeadership, RegencyVote, Report, SeenVotes, SignedCheckpoint,
 };
 use crate::protocol::ordering::checkpoint::Checkpoints;
-use crate::protocol::testing::{Effect, TestNode, identity, setup, sign, six};
+use crate::protocol::testing::{
+    Effect, TestNode, batch, bundle, client, identity, request, setup, sign, six,
+};
 use crate::protocol::vote::Proposal;
 use crate::quorum::FaultModel;
 use crate::types::{NodeId, Time, Value};
@@ -189,6 +191,25 @@ fn a_lost_tail_of_the_journal_holds_only_what_was_not_sent() {
     assert_eq!(again.regency(), Regency(0));
     again.on_propose(0, 0, 2);
     assert_eq!(again.sent().accepted.len(), 2);
+}
+
+#[test]
+fn a_node_that_lacks_the_plan_learns_from_the_bodies_that_it_got() {
+    let mut node = Node::new(1);
+    node.node.receive(0, Message::Proof(proof(2)));
+    let scope = six(Admission::Mac).scope();
+    let id = client().public().client_id();
+    let bundle = bundle(&scope, id, [request(1)], |writer| {
+        writer.finish_signed(&scope, client().signing());
+    });
+    let batch = batch(&scope, &[bundle]);
+    let proposal = Proposal::new(Regency(2), Decree(1), batch);
+    node.node.receive(2, proposal.message());
+    for from in [0, 2, 3, 4, 5] {
+        node.node.receive(from, proposal.vote().message());
+    }
+    assert_eq!(node.node.replica.protocols.ordering.learned(), Decree(1));
+    assert_eq!(node.sent().accepted, []);
 }
 
 #[test]

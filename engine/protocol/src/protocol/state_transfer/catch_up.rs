@@ -253,13 +253,14 @@ impl StateTransfer {
         let learned = ordering.learned();
         // On a slow link, other nodes bring the certificate of a decree before its proposal comes.
         let is_late = learned < vote.decree && vote.decree <= ordering.checkpoints.low;
-        if self.pull.at.is_some()
-            && (is_late || vote.decree > learned.plus(member.window()))
+        let is_ahead = vote.decree > learned.plus(member.window());
+        let is_early = learned < vote.decree && !is_ahead && lacks_plan(ordering);
+        if (is_early || self.pull.at.is_some() && (is_late || is_ahead))
             && vote.regency == ordering.regency
             && member.configuration.leader(vote.regency) == from
         {
             self.live.keep(from, proposal, member);
-            turn.agenda.learn |= is_late;
+            turn.agenda.learn |= is_late || is_early;
         }
     }
 
@@ -325,7 +326,9 @@ impl StateTransfer {
         }
         if closed {
             self.pull = Pull::default();
-            self.live = LiveProposals::default();
+            if !lacks_plan(ordering) {
+                self.live = LiveProposals::default();
+            }
         } else if self.pull.at.is_none() || progressed {
             self.pull.at = Some(now + self.pull_wait(0, ordering, turn));
             (self.pull.since, self.pull.learned, self.pull.times) = (now, learned, 0);
@@ -399,4 +402,10 @@ fn send_body(to: NodeId, decree: Decree, value: Value, body: Body, turn: &mut Tu
         bytes,
         &message,
     );
+}
+
+/// A learner that returns after a change of the leader gets the plan only some round trips later.
+fn lacks_plan(ordering: &Ordering) -> bool {
+    let acceptor = ordering.acceptor.as_ref();
+    ordering.learner.is_some() && acceptor.is_some_and(|acceptor| !acceptor.plan_held())
 }

@@ -2,7 +2,7 @@
 //!
 //! | event | rule (protocol.md section 5.3) |
 //! |---|---|
-//! | a proposal comes above the learner's window, or is certified already | the learner keeps its body until it needs it |
+//! | a proposal comes above the learner's window or before its plan, or is certified already | the learner keeps its body until it needs it |
 //! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed |
 //! | a decided decree lacks its body | it pings the leader, because votes overtake a proposal on a slow link |
 //! | the pong comes | the proposal is missed, so the learner fetches the body |
