@@ -69,7 +69,7 @@ fn a_restarted_node_records_decrees_while_it_waits_for_witnesses() {
         epochs: EpochChanges::Renewals,
         ..SimOptions::of(FaultModel::Fab, 1)
     };
-    is_clean_and_marks(&options, 24_000_013, "decree recorded while promises wait");
+    is_clean_and_marks(&options, 24_000_011, "decree recorded while promises wait");
 }
 
 /// Otherwise it starts again with each newer one, for ever.
