@@ -171,6 +171,9 @@ fn a_reader_that_lags_leaves_the_shared_follower_comes_back_and_learns_of_the_en
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (process, port) = gateway(&mut testnet);
     let (mut slow, mut stalled) = (lines(port, "", ""), lines(port, "", ""));
+    // The shared follower would wait if all its streams lagged.
+    let fast = lines(port, "limit=92", "");
+    let fast = std::thread::spawn(|| fast.count());
     let append_all = |keys: std::ops::Range<u32>| {
         Vec::from_iter(keys.map(|key| append(port, &key.to_string(), &vec![7; 250_000])))
     };
@@ -183,6 +186,7 @@ fn a_reader_that_lags_leaves_the_shared_follower_comes_back_and_learns_of_the_en
             );
         }
     }
+    assert_eq!(fast.join().unwrap(), 92);
     testnet.signal(process, Signal::TERM);
     assert!(stalled.any(|line| line.contains("this gateway ends")));
 }

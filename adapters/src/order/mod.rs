@@ -32,6 +32,7 @@ mod source;
 mod start;
 mod stream;
 mod streaming;
+mod tail_pause;
 mod wish;
 
 use std::sync::Arc;

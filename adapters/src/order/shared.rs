@@ -21,7 +21,7 @@ pub(super) const STREAMS_MAX: usize = 64;
 const LARGE_READS_MAX: usize = 16;
 /// The shared tail gets this much of any budget, and so do the streams that lag.
 const SHARE_BYTES_MIN: usize = 4 << 20;
-/// With their text, the shared tail then holds about 14 MB of operations. So a burst scatters no streams.
+/// With their text, the shared tail then holds about 14 MB of operations.
 const TAIL_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Order {

@@ -1,4 +1,4 @@
-//! One follower for all streams that keep up. It runs while there are streams, and waits for none of them.
+//! One follower for all streams that keep up. It runs while there are streams, and waits only if all of them lag.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use twostep_engine::__private::order::{held_bytes, passed, set_window};
 use twostep_engine::client::SessionPool;
 use twostep_engine::{Client, Decree, FollowError, StreamStart};
@@ -14,6 +15,7 @@ use twostep_engine::{Client, Decree, FollowError, StreamStart};
 use super::piece::Piece;
 use super::place::Place;
 use super::slice::Fields;
+use super::tail_pause::TailPause;
 use crate::budget::StreamAccount;
 
 const WINDOW_BYTES_MAX: usize = 16 << 20;
@@ -40,6 +42,8 @@ pub(super) struct Pieces {
     /// Each stream holds the one for its `Fields`.
     demands: [Arc<()>; 2],
     last_operation: Option<Place>,
+    /// The foremost stream has all operations up to here.
+    foremost: watch::Sender<Place>,
 }
 
 impl Pieces {
@@ -55,6 +59,25 @@ impl Pieces {
 
     pub fn end(&self) -> Option<Place> {
         self.kept.back().map(|piece| piece.end).or(self.start)
+    }
+
+    /// Records that somebody waits for what follows this place. Call it again after each change.
+    pub fn ask_after(&self, place: Place) {
+        let place = place.min(self.end().unwrap_or_default());
+        self.foremost
+            .send_if_modified(|it| std::mem::replace(it, place.max(*it)) < place);
+    }
+
+    /// The follower may pause until a stream has come this far. The rest of the room is for slower ones.
+    fn reads_on_at(&self) -> Place {
+        let mut unread_bytes = 0;
+        let mut newest_first = self.kept.iter().rev();
+        let too_old = newest_first.find(|piece| {
+            let is_too_old = unread_bytes > self.bytes_max / 4;
+            unread_bytes += piece.bytes();
+            is_too_old
+        });
+        too_old.map_or_else(Place::default, |piece| piece.end)
     }
 
     fn is_demanded(&self, fields: Fields) -> bool {
@@ -111,7 +134,10 @@ impl SharedTail {
     /// The last operation of this decree, or of a later one. It waits if the decree is on its way.
     pub async fn last_operation_from(&self, decree: Decree) -> Option<Place> {
         let mut pieces = self.pieces.subscribe();
-        let is_settled = |it: &Pieces| it.end().is_none_or(|end| Place::behind(decree) <= end);
+        let is_settled = |it: &Pieces| {
+            it.ask_after(Place::behind(decree));
+            it.end().is_none_or(|end| Place::behind(decree) <= end)
+        };
         let last = pieces.wait_for(is_settled).await.ok()?.last_operation;
         last.filter(|last| last.0 >= decree)
     }
@@ -140,6 +166,8 @@ async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), F
     pieces.send_modify(|it| it.begin(Some(Place::behind(passed(&follower)))));
     let (bytes_max, mut account) = (pieces.borrow().bytes_max, StreamAccount::default());
     set_window(&mut follower, bytes_max.min(WINDOW_BYTES_MAX));
+    let mut foremost = pieces.borrow().foremost.subscribe();
+    let mut pause = TailPause::default();
     loop {
         let mut piece = Piece::read(&mut follower).await?;
         for fields in [Fields::Plain, Fields::Details] {
@@ -151,5 +179,10 @@ async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), F
         account.hold(pieces.borrow().bytes + held_bytes(&follower));
         // Streams take the piece before the next ones can push it out.
         tokio::task::yield_now().await;
+        let reads_on_at = pieces.borrow().reads_on_at();
+        let do_all_lag = *foremost.borrow() < reads_on_at;
+        if do_all_lag && let Some(deadline) = pause.deadline(Instant::now()) {
+            let _ = timeout_at(deadline, foremost.wait_for(|it| *it >= reads_on_at)).await;
+        }
     }
 }

@@ -65,7 +65,10 @@ impl<'a> Source<'a> {
         loop {
             if tail.borrow().covers(place) {
                 (self.history.own, self.history.needed_bytes) = (None, 0);
-                let is_decided = |it: &Pieces| !it.covers(place) || it.after(place).is_some();
+                let is_decided = |it: &Pieces| {
+                    it.ask_after(place);
+                    !it.covers(place) || it.after(place).is_some()
+                };
                 let pieces = tail.wait_for(is_decided).await;
                 let pieces = pieces.expect("the order has the tail");
                 match pieces.after(place).filter(|_| pieces.covers(place)) {
