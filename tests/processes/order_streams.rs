@@ -190,3 +190,20 @@ fn a_reader_that_lags_leaves_the_shared_follower_comes_back_and_learns_of_the_en
     testnet.signal(process, Signal::TERM);
     assert!(stalled.any(|line| line.contains("this gateway ends")));
 }
+
+#[test]
+fn a_reader_that_holds_up_the_shared_follower_holds_up_no_other_caller() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let (_, port) = gateway(&mut testnet);
+    let lagging = lines(port, "limit=60", "");
+    let places = (0..60).map(|key| append(port, &key.to_string(), &vec![7; 250_000]));
+    let cursors = Vec::from_iter(places.map(|place| place["cursor"].clone()));
+    let last = lines(
+        port,
+        &format!("from={}&limit=1", cursors[58].as_str().unwrap()),
+        "",
+    );
+    let cursor_of = |line| json(Some(line))["cursor"].clone();
+    assert_eq!(Vec::from_iter(last.map(cursor_of)), cursors[59..]);
+    assert_eq!(Vec::from_iter(lagging.map(cursor_of)), cursors);
+}

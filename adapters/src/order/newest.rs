@@ -12,6 +12,7 @@ use twostep_engine::client::SessionPool;
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const KEPT_FOR: Duration = Duration::from_secs(1);
 
+#[derive(Clone)]
 pub(crate) struct Newest {
     sessions: Arc<SessionPool>,
     last: Arc<Mutex<Option<Finding>>>,

@@ -47,15 +47,16 @@ impl Order {
     ) -> Arc<Order> {
         let half = crate::budget::bytes_max() / 2;
         let tail_bytes = (half / 2).clamp(SHARE_BYTES_MIN, TAIL_BYTES_MAX);
+        let newest = Newest::new(Arc::clone(&sessions));
         Arc::new(Order {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             large_reads: Semaphore::new(LARGE_READS_MAX),
             commits: CommitJoiner::new(Arc::clone(&sessions)),
             ends: Ends::default(),
             leases: LeasePool::new(half.saturating_sub(tail_bytes).max(SHARE_BYTES_MIN)),
-            tail: SharedTail::new(Arc::clone(&sessions), tail_bytes),
+            tail: SharedTail::new(Arc::clone(&sessions), newest.clone(), tail_bytes),
             sequencer: Sequencer::new(Arc::clone(&sessions), is_ending.clone()),
-            newest: Newest::new(Arc::clone(&sessions)),
+            newest,
             sessions,
             metrics,
             is_ending,

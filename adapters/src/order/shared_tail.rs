@@ -5,13 +5,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::select;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
 use twostep_engine::__private::order::{held_bytes, passed, set_window};
 use twostep_engine::client::SessionPool;
 use twostep_engine::{Client, Decree, FollowError, StreamStart};
 
+use super::newest::Newest;
 use super::piece::Piece;
 use super::place::Place;
 use super::slice::Fields;
@@ -23,6 +24,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct SharedTail {
     sessions: Arc<SessionPool>,
+    newest: Newest,
     pieces: watch::Sender<Pieces>,
 }
 
@@ -44,6 +46,8 @@ pub(super) struct Pieces {
     last_operation: Option<Place>,
     /// The foremost stream has all operations up to here.
     foremost: watch::Sender<Place>,
+    /// The newest decree that a quorum has named after a pause.
+    confirmed: Decree,
 }
 
 impl Pieces {
@@ -61,6 +65,11 @@ impl Pieces {
         self.kept.back().map(|piece| piece.end).or(self.start)
     }
 
+    /// The newest decree that is known to exist.
+    pub fn newest(&self) -> Decree {
+        self.confirmed.max(self.end().unwrap_or_default().0)
+    }
+
     /// Records that somebody waits for what follows this place. Call it again after each change.
     pub fn ask_after(&self, place: Place) {
         let place = place.min(self.end().unwrap_or_default());
@@ -69,7 +78,10 @@ impl Pieces {
     }
 
     /// The follower may pause until a stream has come this far. The rest of the room is for slower ones.
-    fn reads_on_at(&self) -> Place {
+    fn reads_on_at(&self) -> Option<Place> {
+        if !self.covers(*self.foremost.borrow()) {
+            return None;
+        }
         let mut unread_bytes = 0;
         let mut newest_first = self.kept.iter().rev();
         let too_old = newest_first.find(|piece| {
@@ -77,7 +89,7 @@ impl Pieces {
             unread_bytes += piece.bytes();
             is_too_old
         });
-        too_old.map_or_else(Place::default, |piece| piece.end)
+        too_old.map(|piece| piece.end)
     }
 
     fn is_demanded(&self, fields: Fields) -> bool {
@@ -109,12 +121,16 @@ impl Pieces {
 
 impl SharedTail {
     /// A stream that lags by more than `bytes_max` reads the order by itself.
-    pub fn new(sessions: Arc<SessionPool>, bytes_max: usize) -> SharedTail {
+    pub fn new(sessions: Arc<SessionPool>, newest: Newest, bytes_max: usize) -> SharedTail {
         let pieces = watch::Sender::new(Pieces {
             bytes_max,
             ..Pieces::default()
         });
-        SharedTail { sessions, pieces }
+        SharedTail {
+            sessions,
+            newest,
+            pieces,
+        }
     }
 
     pub fn subscribe(&self, fields: Fields) -> Subscription {
@@ -123,7 +139,11 @@ impl SharedTail {
             .pieces
             .send_if_modified(|it| !std::mem::replace(&mut it.is_followed, true))
         {
-            tokio::spawn(run(Arc::clone(&self.sessions), self.pieces.clone()));
+            tokio::spawn(run(
+                Arc::clone(&self.sessions),
+                self.newest.clone(),
+                self.pieces.clone(),
+            ));
         }
         Subscription {
             pieces: receiver,
@@ -143,12 +163,12 @@ impl SharedTail {
     }
 }
 
-async fn run(sessions: Arc<SessionPool>, pieces: watch::Sender<Pieces>) {
+async fn run(sessions: Arc<SessionPool>, newest: Newest, pieces: watch::Sender<Pieces>) {
     let mut is_followed = true;
     while is_followed {
         let followed = async {
             // Each stream then finds the error by itself, if it concerns its place.
-            let _ = follow(sessions.client(), &pieces).await;
+            let _ = follow(sessions.client(), &newest, &pieces).await;
             pieces.send_modify(|it| it.begin(None));
             tokio::time::sleep(AGAIN_AFTER).await;
         };
@@ -161,13 +181,16 @@ async fn run(sessions: Arc<SessionPool>, pieces: watch::Sender<Pieces>) {
     }
 }
 
-async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), FollowError> {
+async fn follow(
+    client: &Client,
+    newest: &Newest,
+    pieces: &watch::Sender<Pieces>,
+) -> Result<(), FollowError> {
     let mut follower = client.follow(StreamStart::Newest).await?;
     pieces.send_modify(|it| it.begin(Some(Place::behind(passed(&follower)))));
     let (bytes_max, mut account) = (pieces.borrow().bytes_max, StreamAccount::default());
     set_window(&mut follower, bytes_max.min(WINDOW_BYTES_MAX));
-    let mut foremost = pieces.borrow().foremost.subscribe();
-    let mut pause = TailPause::default();
+    let mut pause = TailPause::new(pieces.borrow().foremost.subscribe());
     loop {
         let mut piece = Piece::read(&mut follower).await?;
         for fields in [Fields::Plain, Fields::Details] {
@@ -175,14 +198,22 @@ async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), F
                 piece.share_text(client, fields, bytes_max / 2);
             }
         }
+        // This does not wait for the nodes. A later round gets their answer.
+        if pause.has_paused()
+            && let Some(Some(decree)) = newest.recent().now_or_never()
+        {
+            pieces.send_modify(|it| it.confirmed = decree);
+            if decree <= passed(&follower) {
+                pause.on_caught_up();
+            }
+        }
         pieces.send_modify(|it| it.push(piece));
         account.hold(pieces.borrow().bytes + held_bytes(&follower));
         // Streams take the piece before the next ones can push it out.
         tokio::task::yield_now().await;
         let reads_on_at = pieces.borrow().reads_on_at();
-        let do_all_lag = *foremost.borrow() < reads_on_at;
-        if do_all_lag && let Some(deadline) = pause.deadline(Instant::now()) {
-            let _ = timeout_at(deadline, foremost.wait_for(|it| *it >= reads_on_at)).await;
+        if let Some(place) = reads_on_at {
+            pause.until(place).await;
         }
     }
 }

@@ -48,9 +48,9 @@ impl<'a> Source<'a> {
         Source { tail, history }
     }
 
-    /// The newest decree of the shared tail.
+    /// The newest decree that the shared tail knows of.
     pub fn newest(&self) -> Decree {
-        self.tail.pieces.borrow().end().unwrap_or_default().0
+        self.tail.pieces.borrow().newest()
     }
 
     /// Waits for a piece that ends behind this place.

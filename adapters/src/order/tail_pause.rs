@@ -5,36 +5,75 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
-/// The tail may pause during this time. It then has as long to catch up.
-const PAUSES_FOR: Duration = Duration::from_secs(5);
+use super::place::Place;
 
-#[derive(Default)]
+/// All pauses together, until the tail has caught up with the order again.
+const PAUSED_MAX: Duration = Duration::from_secs(5);
+
 pub(super) struct TailPause {
-    began: Option<Instant>,
+    foremost: watch::Receiver<Place>,
+    left: Duration,
 }
 
 impl TailPause {
-    /// The latest end of a pause that begins now. None if the tail must read on.
-    pub fn deadline(&mut self, now: Instant) -> Option<Instant> {
-        self.began.take_if(|began| now >= *began + 2 * PAUSES_FOR);
-        let deadline = *self.began.get_or_insert(now) + PAUSES_FOR;
-        (now < deadline).then_some(deadline)
+    pub fn new(foremost: watch::Receiver<Place>) -> TailPause {
+        TailPause {
+            foremost,
+            left: PAUSED_MAX,
+        }
+    }
+
+    /// Waits until the foremost stream has come this far, or no time is left.
+    pub async fn until(&mut self, place: Place) {
+        if self.left.is_zero() || *self.foremost.borrow() >= place {
+            return;
+        }
+        let began = Instant::now();
+        let _ = timeout(self.left, self.foremost.wait_for(|it| *it >= place)).await;
+        self.left = self.left.saturating_sub(began.elapsed());
+    }
+
+    /// Whether it has paused since the tail last caught up.
+    pub fn has_paused(&self) -> bool {
+        self.left < PAUSED_MAX
+    }
+
+    pub fn on_caught_up(&mut self) {
+        self.left = PAUSED_MAX;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use twostep_engine::Decree;
+
     use super::*;
 
     #[test]
-    fn pauses_share_one_deadline_and_then_leave_time_to_catch_up() {
-        let start = Instant::now();
-        let at = |seconds| start + Duration::from_secs(seconds);
-        let mut pause = TailPause::default();
-        let deadlines = [0, 4, 5, 9, 10, 60].map(|now| pause.deadline(at(now)));
-        let expected = [Some(5), Some(5), None, None, Some(15), Some(65)];
-        assert_eq!(deadlines, expected.map(|deadline| deadline.map(at)));
+    fn a_pause_ends_with_the_foremost_stream_or_its_time_and_only_catching_up_renews_that() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_time().build().unwrap().block_on(async {
+            let behind = |decree| Place::behind(Decree(decree));
+            let foremost = watch::Sender::new(behind(1));
+            let mut pause = TailPause::new(foremost.subscribe());
+            assert!(pause.until(behind(1)).now_or_never().is_some() && !pause.has_paused());
+            {
+                let mut paused = pin!(pause.until(behind(2)));
+                assert!(paused.as_mut().now_or_never().is_none());
+                foremost.send_replace(behind(2));
+                assert!(paused.now_or_never().is_some());
+            }
+            pause.left = Duration::from_millis(1);
+            pause.until(behind(3)).await;
+            assert!(pause.has_paused() && pause.until(behind(3)).now_or_never().is_some());
+            pause.on_caught_up();
+            assert!(pause.until(behind(3)).now_or_never().is_none());
+        });
     }
 }

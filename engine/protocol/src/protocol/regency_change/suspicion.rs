@@ -564,6 +564,32 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_needs_noops_counts_only_while_it_is_heard_and_the_leader_is_overdue() {
+        // Node 4 has lost its disk. The leader is never heard.
+        let is_suspected = |heard_ticks, ticks| {
+            let mut node = node();
+            let replica = &node.replica;
+            let status = (replica.protocols.ordering).status(&replica.member, Time(0), false);
+            let status = Status {
+                abstaining: true,
+                ..status
+            };
+            let tick_length = replica.member.interval() / 10;
+            for tick in 0..ticks {
+                if tick < heard_ticks {
+                    node.receive(4, Message::Status(status));
+                }
+                node.now = node.now + tick_length;
+                node.step(Input::Tick);
+            }
+            !node.take_notes().0.is_empty()
+        };
+        assert!(is_suspected(100, 100));
+        assert!(!is_suspected(1, 100));
+        assert!(!is_suspected(29, 29));
+    }
+
+    #[test]
     fn a_body_of_another_value_convicts_no_leader() {
         // The tag of the link leaves bodies out, so an attacker on the way may have changed them.
         let (one, other) = (signed_batch(&client(), 1), signed_batch(&client(), 2));

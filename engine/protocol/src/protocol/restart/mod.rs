@@ -22,7 +22,7 @@ use self::witness::{Inquiry, LaterVotes};
 use crate::message::batch::Batch;
 use crate::message::{BoundPlan, Checkpoint};
 use crate::protocol::lost_disk::PromiseRecovery;
-use crate::types::{Decree, Digest, NodeId};
+use crate::types::{Decree, Digest, NodeId, Time};
 
 #[doc(hidden)]
 pub use crate::protocol::lost_disk;
@@ -46,6 +46,8 @@ pub(crate) struct Restart {
     filling: BTreeMap<NodeId, rejoin::Filling>,
     /// The goal of `fill_window`. A host sees its replica only through a shared reference.
     window_filled_at: AtomicU64,
+    /// A node that it has never heard has been silent since then.
+    listens_since: Option<Time>,
 }
 
 #[derive(Debug, Default)]

@@ -203,17 +203,21 @@ impl Restart {
 
     /// Whether a node needs NOOPs, and the leader is silent. A liar may ask for them, so a leader that is
     /// up is not judged by this.
-    pub(crate) fn lacks_filler(&self, ordering: &Ordering, turn: &Turn<'_>) -> bool {
+    pub(crate) fn lacks_filler(&mut self, ordering: &Ordering, turn: &Turn<'_>) -> bool {
         let member = turn.member;
         let leader = member.configuration.leader(ordering.regency);
-        let heard = turn.peers.status(leader);
-        let patience = member.interval() * SILENT_INTERVALS;
-        if leader == member.me || heard.is_some_and(|(_, at)| turn.now.since(at) < patience) {
+        let listens_since = *self.listens_since.get_or_insert(turn.now);
+        let is_heard = |node| {
+            let heard = turn.peers.status(node).map_or(listens_since, |(_, at)| at);
+            turn.now.since(heard) < member.interval() * SILENT_INTERVALS
+        };
+        if leader == member.me || is_heard(leader) {
             return false;
         }
         let wished = Decree(self.window_filled_at.load(Relaxed));
         let lost = without_disks(member, turn.peers, ordering.disk_history);
-        wished > ordering.checkpoints.low || lost.iter().any(|node| node != member.me)
+        wished > ordering.checkpoints.low
+            || lost.iter().any(|node| node != member.me && is_heard(node))
     }
 
     /// Begins the fills whose pauses are over. Returns where the highest one ends.

@@ -3,7 +3,7 @@
 //! | event | rule (protocol.md section 5.3) |
 //! |---|---|
 //! | a proposal comes above the learner's window or before its plan, or is certified already | the learner keeps its body until it needs it |
-//! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed |
+//! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed and it holds the plan |
 //! | a decided decree lacks its body | it pings the leader, because votes overtake a proposal on a slow link |
 //! | the pong comes | the proposal is missed, so the learner fetches the body |
 //! | no pong comes, and the learner has fetched nothing for a while | the same, unless the proposals have kept up meanwhile |
