@@ -70,6 +70,11 @@ class Cluster:
         await self.run(others[-1], f"cluster submit change.toml --timeout 5m --cluster {others[-1]}/admin")
         (self._directory / "change.toml").unlink()
 
+    async def show_to_admins(self) -> None:
+        """A directory that is unused while all nodes are replaced would know no current address."""
+        for name in ORGANISATIONS:
+            await self.run(name, f"cluster show --cluster {name}/admin")
+
     async def start_gateway(self, organisation: str) -> Endpoint:
         """deploy/twostep-gateway.service"""
         office = self._offices[organisation]

@@ -106,6 +106,7 @@ class Events:
 
         await eventually(f"node {node} copies the order", is_repaired, REPAIR_S_MAX)
         self._stage.history.repairs_s.append(time.monotonic() - joined)
+        await self._cluster.show_to_admins()
 
     async def _slow_consumer(self) -> None:
         organisation = self._draw.choice(ORGANISATIONS)
