@@ -16,8 +16,8 @@
 //! the links. After a short stall they do not. Shards would then carry the same load for ever, with one more delay.
 //!
 //! Shards *help* if they carry a fifth more than whole bodies did, or if they carry about as much and
-//! nothing waits. A burst that ends during a trial spoils it, so on long routes the leader rests only
-//! after the second failure in a row.
+//! nothing waits. A lull spoils a trial, so on long routes the leader rests only after the second failure
+//! in a row. There a trial is no failure if the load has ended before it did.
 //!
 //! On a LAN processors are often the limit, and their rate varies by more than a fifth. A full link
 //! carries a steady rate. So there the leader tries shards only after a steady trial.
@@ -151,10 +151,11 @@ impl ShardBenefit {
             }
             State::TryShards(trial, whole) if trial.is_over(now) => {
                 let (helps, had_failed) = (self.helps(trial, whole, links, now), self.has_failed);
-                self.has_failed = helps.map_or(had_failed, |helps| !helps);
+                let is_loaded = self.near || self.are_full(now, trial.span / 4) || links.queues();
+                self.has_failed = helps.map_or(had_failed, |helps| !helps && is_loaded);
                 match helps {
                     Some(true) => State::Shards(Trial::new(links, now), whole, now),
-                    Some(false) if full && (had_failed || self.near) => {
+                    Some(false) if full && is_loaded && (had_failed || self.near) => {
                         State::Rest { until: now + REST }
                     }
                     Some(false) => State::Whole,
@@ -346,5 +347,21 @@ mod tests {
     #[test]
     fn a_lull_in_the_first_trial_costs_no_minute() {
         assert!(seconds_of_shards(|ms| if ms < 1500 { 1 } else { 4 }) > 90);
+    }
+
+    #[test]
+    fn bursts_that_end_during_their_trials_cost_no_minute() {
+        let rests = |ends: bool| {
+            let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
+            let mut benefit = ShardBenefit::default();
+            for begun in [Time(0), Time(5000 * MS)] {
+                let over = begun + TRIAL_MIN;
+                benefit.state = State::TryShards(Trial::new(&links, begun), 1_000_000);
+                benefit.full_at = Some(if ends { begun } else { over });
+                assert!(!benefit.choose(&mut links, over));
+            }
+            matches!(benefit.state, State::Rest { .. })
+        };
+        assert_eq!([rests(true), rests(false)], [false, true]);
     }
 }
