@@ -58,3 +58,23 @@ fn a_new_leader_keeps_the_pauses_between_fills() {
     assert!(ordered < 3 * FILL, "{ordered}");
     assert!(ordered_in(&mut world, T0 * 600) >= FILL, "it never fills");
 }
+
+/// Calls and the leader's lookups wait behind each NOOP that is learned and not executed.
+#[test]
+fn a_fill_does_not_outrun_the_execution() {
+    let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, UNIT_NS);
+    scenario.limits = limits(256, 128, 1024);
+    scenario.tuning.t0 = T0;
+    scenario.tuning.in_flight_max = 8;
+    scenario.execution_max_ns = 2 * UNIT_NS;
+    let mut world = World::new(scenario, 1, &Honest, false);
+    open_sessions(&mut world);
+    world.restart(NodeId(3), DiskFate::AllLost, UNIT).unwrap();
+    let backlog = |world: &World<'_>| {
+        let leader = world.leader();
+        world.delivered_by(leader).since(world.executed_by(leader))
+    };
+    let outruns = world.run(T0 * 200, |world| backlog(world) > 32).unwrap();
+    assert!(!outruns, "{} decrees wait", backlog(&world));
+    assert!(world.decrees().0 > 2 * 256);
+}

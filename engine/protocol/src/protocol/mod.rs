@@ -583,6 +583,8 @@ impl SubProtocols {
         let change = &self.regency_change;
         let handing = change.fill_before_hand_over(self.ordering.regency, turn.member);
         let rejoining = self.restart.fill_up_to(&self.ordering, turn);
+        // Calls and lookups would wait behind all NOOPs that are not executed yet.
+        let rejoining = rejoining.filter(|_| !self.ordering.execution.pace.has_backlog(turn.now));
         let lagging = self.ordering.fill_for_laggards(turn);
         let goal = self.ordering.goal(turn.member);
         let dated = self.ordering.fill_for_time(turn);

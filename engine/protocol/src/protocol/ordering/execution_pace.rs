@@ -62,8 +62,13 @@ impl ExecutionPace {
     /// Whether a leader waits for an execution that is fast, but has fallen a `window` behind. A leader that
     /// began much further behind does not wait, because the others would replace it before it has caught up.
     pub(super) fn is_outrun(&self, proposed: Decree, window: u64, now: Time) -> bool {
-        let advances = self.begun.is_some_and(|begun| now.since(begun) < WAIT_MAX);
-        advances && (window..=window + window / 8).contains(&proposed.since(self.executed))
+        self.has_backlog(now)
+            && (window..=window + window / 8).contains(&proposed.since(self.executed))
+    }
+
+    /// Whether decrees wait for an execution that has not halted.
+    pub(crate) fn has_backlog(&self, now: Time) -> bool {
+        self.begun.is_some_and(|begun| now.since(begun) < WAIT_MAX)
     }
 
     /// While execution is slow: the least time that is expected between two decrees.
