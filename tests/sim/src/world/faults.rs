@@ -247,6 +247,7 @@ impl World<'_> {
         // A journal that only hung continues at once.
         if !host.computer.is_stuck.get() {
             self.disks_retried_at = self.now + RETRY;
+            host.failed_at = Some(host.executed);
         }
         host.computer.disk.set_failing(None);
         host.computer.release();

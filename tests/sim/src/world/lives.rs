@@ -367,7 +367,9 @@ impl World<'_> {
                 self.on_entered(node, DiskHistory::Fresh, true)
             }
             // Its supervisor starts it again.
-            Err(why) if self.nodes[node].has_disk_fault || self.has_rotten_database(node, &why) => {
+            Err(why)
+                if self.has_failed_disk(node, &why) || self.has_rotten_database(node, &why) =>
+            {
                 self.trace.line(|| format!("n{} ends: {why}", node.0));
                 self.reached.note("node ended for its disk");
                 self.crash_and_restart(node, DiskFate::Kept, Some(self.scenario.tuning.t0));
@@ -375,6 +377,12 @@ impl World<'_> {
             }
             Err(why) => found(Property::Conduct, format!("n{} ends: {why}", node.0)),
         }
+    }
+
+    fn has_failed_disk(&self, node: NodeId, why: &NodeError) -> bool {
+        let own = &self.nodes[node];
+        own.has_disk_fault
+            || own.failed_at == Some(own.executed) && matches!(why, NodeError::State(_))
     }
 
     /// Stops a node, unless it is down already.

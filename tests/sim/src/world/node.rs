@@ -38,6 +38,8 @@ pub(super) struct Node {
     pub settled_at: Time,
     /// Whether its disk fails or hangs for a while.
     pub has_disk_fault: bool,
+    /// What it had executed when that ended. Only the next execution notices a failed write of the database.
+    pub failed_at: Option<Decree>,
     /// Whether its disk has ever lost what was synced.
     pub has_old_disk: bool,
     /// Whether a bit of its disk has ever flipped.
@@ -102,6 +104,7 @@ impl Node {
             syncs,
             settled_at: Time(0),
             has_disk_fault: false,
+            failed_at: None,
             has_old_disk: false,
             has_rot: false,
             last_holdings: Holdings::default(),
@@ -161,6 +164,7 @@ impl Node {
         self.tentative.clear();
         (self.is_up, self.has_disk_fault) = (false, false);
         (self.tick_at, self.journal) = (None, JournalState::Ok);
+        self.failed_at = None;
         self.run += 1;
     }
 }
