@@ -47,7 +47,13 @@ fn liars(all: &[(u16, &[&'static str])]) -> ByzantineNodes {
 }
 
 fn cluster(nodes: &ByzantineNodes) -> World<'_> {
+    cluster_with(nodes, T0 * 2)
+}
+
+/// Nodes measure a T0 of half of `t0`.
+fn cluster_with(nodes: &ByzantineNodes, t0: Duration) -> World<'_> {
     let mut scenario = lan(FaultModel::Lean, 3, 8);
+    scenario.tuning.t0 = t0;
     scenario.scale = None;
     scenario.execution_max_ns = 200_000;
     // A world with a spare node has an admin.
@@ -344,5 +350,18 @@ fn a_correct_leader_orders_no_old_bundle_that_a_liar_relays() {
         pass(&mut world, SECOND * 2);
     }
     assert_eq!(cost_after(&world, decrees).wasted, 0);
+    assert_eq!(world.regency_changes(), 0);
+}
+
+/// The leader then fills one decree in 80 ms, which is longer than the time-out.
+#[test]
+fn a_liar_that_uses_up_the_empty_decrees_deposes_no_leader_with_a_short_t0() {
+    let nodes = liars(&[(3, &["vote-claimer"])]);
+    let mut world = cluster_with(&nodes, MS * 20);
+    world.set_clients_busy(false);
+    pass(&mut world, SECOND * 2);
+    let before = world.decrees();
+    pass(&mut world, SECOND * 2);
+    assert!((10..100).contains(&world.decrees().since(before)));
     assert_eq!(world.regency_changes(), 0);
 }

@@ -525,6 +525,7 @@ impl SubProtocols {
             &mut self.auth,
             self.round_trips.recent(leader),
             self.restart.lacks_filler(ordering, turn),
+            self.gate.fill_time(turn.now),
             turn,
         );
         change.renew_lease(ordering.regency, turn);

@@ -39,6 +39,13 @@ impl Ledger {
         self.empty_decrees.headroom(&self.throttle.allowances, now) >= 0
     }
 
+    /// As another proposer: whether the leader may have to pace them. Its debt differs a little from this one.
+    pub fn may_pace_fills(&self, now: Time) -> bool {
+        let allowances = &self.throttle.allowances;
+        let unused = Debts::default().headroom(allowances, now);
+        self.empty_decrees.headroom(allowances, now) < unused / 2
+    }
+
     /// Returns whether another leader has exceeded its allowance.
     pub fn on_tick(
         &mut self,

@@ -167,6 +167,11 @@ impl Gate {
         })
     }
 
+    /// How long a correct leader may need for the next empty decree, with a margin.
+    pub fn fill_time(&self, now: Time) -> Duration {
+        SLOW_FILL_EVERY * 2 * u32::from(self.ledger.may_pace_fills(now))
+    }
+
     /// When [`pace_fill`](Self::pace_fill) allows the next decree, if one waits.
     pub fn fill_deadline(&self) -> Option<Time> {
         self.is_fill_waiting.then_some(self.slow_fill_at)

@@ -234,6 +234,7 @@ impl RegencyChange {
         auth: &mut ClientAuth,
         trips: RecentRoundTrips,
         lacks_filler: bool,
+        fill_time: Duration,
         turn: &mut Turn<'_>,
     ) {
         let (now, member) = (turn.now, turn.member);
@@ -244,7 +245,10 @@ impl RegencyChange {
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
         let allowance = suspicion.turn_around.timer_allowance(step, turn);
-        suspicion.pacemaker.set_allowance(allowance);
+        // Only a T0 far below the default is shorter than the pace of empty decrees.
+        let for_fill = fill_time.saturating_sub(member.t0());
+        let for_fill = for_fill * u32::from(suspicion.waiting.is_empty());
+        suspicion.pacemaker.set_allowance(allowance.max(for_fill));
         let progress = ordering.progress(member);
         let common = if member.crash_only() {
             progress
