@@ -295,7 +295,12 @@ impl ClientSendHook {
         let put = workload::put(SHARED_COUNTER, 8);
         let mut writer = BundleWriter::new(view.client);
         for request in view.requests() {
-            let operation = if request.operation == add { &put } else { &add };
+            let operation = match request.kind {
+                // A request to close has no bytes.
+                RequestKind::Close => request.operation,
+                _ if request.operation == add => &put,
+                _ => &add,
+            };
             let other = Request {
                 operation,
                 ..request
