@@ -23,6 +23,7 @@
 //! end. Handlers get a `Turn`: the time, this node's own data, its peers, and the
 //! `Outbox`, which holds messages until the records before them are durable.
 
+mod agenda;
 pub mod client_auth;
 mod dispatch;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub(crate) mod submitting;
 mod succession;
 #[cfg(test)]
 pub(crate) mod testing;
+mod tick;
 mod turn;
 pub mod verifier;
 pub mod vote;
@@ -73,7 +75,7 @@ use self::member::Member;
 pub use self::ordering::DiskHistory;
 use self::ordering::Ordering;
 use self::ordering::rules::{Rules, Standard};
-use self::outbox::{Outbox, PendingSend};
+use self::outbox::Outbox;
 use self::peers::Peers;
 pub use self::readiness::{Readiness, RoleQuorum};
 use self::reads::Reads;
@@ -90,13 +92,10 @@ use self::succession::Succession;
 use self::turn::{Agenda, Turn};
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Tuning};
-use crate::machine::{
-    Effects, Event, Input, JournalState, Machine, Record, Replies, Retransmission, To,
-};
-use crate::marks::mark_if;
+use crate::machine::{Effects, Input, JournalState, Machine, Replies, To};
 use crate::message::batch::Bundle;
 use crate::message::{EpochDecision, Message};
-use crate::types::{Decree, Digest, NodeId, NodeSet, Party, RecordSeq, Time, earlier};
+use crate::types::{Decree, Digest, NodeId, NodeSet, RecordSeq, Time, earlier};
 
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -404,245 +403,6 @@ impl SubProtocols {
                 self.regency_change.ask_hand_over(successor, ordering, turn);
             }
             Input::Tick => self.on_tick(turn),
-        }
-    }
-
-    /// Does what handlers marked, always the first item that is marked, until none is.
-    fn work_off_agenda(&mut self, turn: &mut Turn<'_>) {
-        let take = std::mem::take::<bool>;
-        loop {
-            if let Some(send) = turn.outbox.release() {
-                self.send(send, turn);
-            } else if take(&mut turn.agenda.entered) {
-                self.auth.on_regency(turn);
-                self.gate.on_regency(self.ordering.regency);
-            } else if take(&mut turn.agenda.suspect) {
-                self.regency_change.suspect(&mut self.ordering, turn);
-            } else if take(&mut turn.agenda.follow_votes) {
-                self.regency_change.follow_votes(&mut self.ordering, turn);
-            } else if take(&mut turn.agenda.adopt_plan) {
-                self.regency_change.adopt_plan(&mut self.ordering, turn);
-            } else if take(&mut turn.agenda.replay_early) {
-                self.ordering.replay_early(&mut self.auth, turn);
-            } else if take(&mut turn.agenda.lead) {
-                self.regency_change.lead_if_ready(&mut self.ordering, turn);
-            } else if take(&mut turn.agenda.learn) {
-                if !self.transfer.snapshots.is_installing() {
-                    self.ordering.learn(turn);
-                    self.ordering.execute_tentatively(turn);
-                }
-                self.reads.release(&self.ordering, turn);
-                self.transfer.after_learning(&mut self.ordering, turn);
-            } else if take(&mut turn.agenda.propose) {
-                self.propose(turn);
-            } else {
-                return;
-            }
-        }
-    }
-
-    /// Sends what waited for the journal. The roles of this node get it as well.
-    fn send(&mut self, send: PendingSend, turn: &mut Turn<'_>) {
-        let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
-        match send {
-            PendingSend::Propose(proposal) => {
-                let quorums = turn.member.quorums();
-                let done = ordering.acks.held_by(quorums.ack);
-                // The leader does not repeat what enough learners acknowledged: the others pull it. With 2f+1
-                // learners a pull may bring nothing. In mode `lean` acceptors get it below, without
-                // the body.
-                let done = if quorums.pulls_suffice() || turn.member.is_lean() {
-                    done
-                } else {
-                    mark_if(
-                        "acknowledged decree proposed again for few learners",
-                        || {
-                            let proposer = ordering.proposer.as_ref();
-                            proposer.is_some_and(|one| {
-                                !one.is_needed(proposal.decree, done)
-                                    && one.is_needed(proposal.decree, Decree::NONE)
-                            })
-                        },
-                    );
-                    Decree::NONE
-                };
-                let proposer = ordering.proposer.as_ref();
-                if proposer.is_none_or(|one| one.is_needed(proposal.decree, done)) {
-                    self.send_proposal(&proposal, turn);
-                } else if turn.member.is_lean() {
-                    // Acceptors need all that is bound before they vote for anything. Most hold the body.
-                    turn.send(turn.member.acceptors(), &proposal.without_body());
-                }
-                self.ordering.on_proposal_sent(proposal, turn);
-            }
-            PendingSend::Accepted(vote) => ordering.send_vote(vote, turn),
-            PendingSend::Checkpoint(signed) => ordering.send_checkpoint(signed, turn),
-            PendingSend::Snapshot(signed) => self.transfer.snapshots.send(signed, ordering, turn),
-            PendingSend::RegencyVote(vote) => change.send_vote(vote, turn),
-            PendingSend::Report(report) => change.send_report(report, ordering, turn),
-            PendingSend::NewRegency(shown, plan) => {
-                change.send_new_regency(shown, plan, ordering, turn);
-            }
-            PendingSend::Low(certificate) => {
-                let decree = certificate.decree;
-                if ordering.checkpoints.advance(certificate) {
-                    ordering.advance(decree);
-                    self.auth.advance(decree);
-                    self.dispersal.advance(decree);
-                    turn.observe(Event::Low { decree });
-                    turn.agenda.lead = true;
-                    turn.agenda.adopt_plan = true;
-                }
-            }
-        }
-    }
-
-    fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        self.check_submitted(turn);
-        let ordering = &mut self.ordering;
-        let port = self.gate_port.get_mut();
-        self.gate
-            .on_tick(port, ordering, &mut self.regency_change, turn);
-        while let Some((relayer, bundle)) = self.gate.take_released() {
-            if let Err(why) = self.take_relayed(relayer, bundle, turn) {
-                turn.refuse(relayer, why);
-            }
-        }
-        let ordering = &mut self.ordering;
-        let steps_back = turn.outbox.trouble_begins(turn.now, turn.member.interval());
-        let leads = turn.member.leads(ordering.regency) && !turn.member.crash_only();
-        turn.agenda.suspect |= steps_back && leads;
-        // It may have granted a lease before it lost its disk.
-        let bound = self.regency_change.lease.is_bound(turn.now);
-        if self.restart.recovers(ordering, turn) && !bound {
-            self.rejoin(turn);
-        }
-        self.end_inquiry(turn);
-        let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
-        let leader = turn.member.configuration.leader(ordering.regency);
-        change.watch_leader(
-            ordering,
-            &mut self.auth,
-            self.round_trips.recent(leader),
-            self.restart.lacks_filler(ordering, turn),
-            self.gate.fill_time(turn.now),
-            turn,
-        );
-        change.renew_lease(ordering.regency, turn);
-        turn.agenda.adopt_plan |= change.endorsements.deadline().is_some();
-        // What follows is for the regency that the node is in after a suspicion.
-        self.work_off_agenda(turn);
-        let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
-        change.review_waiting(ordering, turn);
-        change.ask_learners(ordering, turn);
-        change.retransmit_waiting(ordering.regency, turn);
-        change.ask_for_retries(turn);
-        change.retransmit_vote(ordering.regency, turn);
-        change.retransmit_gather(ordering, turn);
-        change.hand_over(ordering, turn);
-        self.propose(turn);
-        let ordering = &mut self.ordering;
-        ordering.acknowledge(turn);
-        let leaving = |bytes| self.regency_change.leaving_time(bytes, turn);
-        for (proposal, receivers) in ordering.overdue_proposals(leaving, turn) {
-            if !turn.repeat_proposal(receivers, &proposal).is_empty() {
-                turn.retransmitted(Retransmission::Propose);
-            }
-        }
-        ordering.retransmit_votes(turn);
-        ordering.checkpoints.retransmit(turn);
-        self.transfer.snapshots.retransmit(turn);
-        self.transfer.pull_if_due(ordering, turn);
-        self.transfer.snapshots.continue_transfer(ordering, turn);
-        self.transfer.hold_log(ordering, turn);
-        self.transfer.refetch(ordering, turn);
-        self.transfer.fetch_bodies(ordering, turn);
-        if self.status_at <= turn.now {
-            self.send_status(turn);
-            // A node that begins to lead must not begin with the shortest pause.
-            self.restart.time_fills(&self.ordering, turn);
-        }
-        self.regency_change.observe_timeout(turn);
-        self.succession.on_tick(&self.ordering, turn);
-        let change = &self.regency_change;
-        self.reads.end_turn(&self.ordering, change, turn);
-    }
-
-    /// As leader: proposes what waits, or fills an idle order for nodes that want to rejoin.
-    fn propose(&mut self, turn: &mut Turn<'_>) {
-        self.ordering.free_shares(turn);
-        self.ordering.execution.observe_pace(turn);
-        if !self.regency_change.is_leading() || turn.is_in_trouble() {
-            if let Some(proposer) = &mut self.ordering.proposer {
-                proposer.rest();
-            }
-            self.wake_at = None;
-            return;
-        }
-        self.regency_change.order_waiting(&mut self.ordering, turn);
-        self.ordering.propose_next(turn);
-        let change = &self.regency_change;
-        let handing = change.fill_before_hand_over(self.ordering.regency, turn.member);
-        let rejoining = self.restart.fill_up_to(&self.ordering, turn);
-        // Calls and lookups would wait behind all NOOPs that are not executed yet.
-        let rejoining = rejoining.filter(|_| !self.ordering.execution.pace.has_backlog(turn.now));
-        let lagging = self.ordering.fill_for_laggards(turn);
-        let goal = self.ordering.goal(turn.member);
-        let dated = self.ordering.fill_for_time(turn);
-        let open = self.regency_change.fill_for_open_votes();
-        let asked = rejoining.max(lagging).max(open);
-        let asked = self.gate.pace_fill(asked, &self.ordering, turn.now);
-        let wanted = [asked, handing, goal, dated, self.gate.snapshot_goal];
-        if let Some(up_to) = wanted.into_iter().flatten().max() {
-            self.ordering.fill(up_to, turn);
-        }
-        self.wake_at = earlier(
-            self.ordering.agreed_time.deadline(),
-            self.gate.fill_deadline(),
-        );
-    }
-
-    /// Sends the status to all others, and measures how far away they are: at each interval, and four
-    /// times as often until all of them have sent theirs.
-    fn send_status(&mut self, turn: &mut Turn<'_>) {
-        let (ordering, now) = (&mut self.ordering, turn.now);
-        if ordering.learner.is_some() {
-            let progress = ordering.progress(turn.member);
-            let executed = ordering.execution.executed;
-            let receives = self.transfer.snapshots.transfer().is_some();
-            let has_state = ordering.execution.diverged.is_none() && !receives;
-            self.lag.sample(executed, progress, has_state, now);
-        }
-        let status = ordering.status(turn.member, now, turn.is_in_trouble());
-        ordering.on_status(turn.member.me, &status, now, turn.member);
-        self.regency_change.forget_early_retries(ordering, turn);
-        // With 2f+1 learners, a leader that lacks a decree helps itself as well.
-        let progress = ordering.progress(turn.member);
-        turn.peers.on_status(turn.member.me, status, progress, now);
-        self.transfer.snapshots.drop_old(ordering, turn);
-        turn.send(turn.member.others(), &Message::Status(status));
-        ordering.repeat_for_laggards(turn);
-        self.regency_change.watch_open_votes(ordering, turn);
-        turn.agenda.propose = true;
-        let number = self.round_trips.ping(turn.now);
-        turn.send(turn.member.others(), &Message::Ping { number });
-        if turn.outbox.is_writable()
-            && let Some(seen) = self.ordering.witness.take_changes()
-        {
-            turn.store(&Record::SeenVotes(seen));
-        }
-        let starting = !turn.peers.is_complete();
-        let every = turn.member.interval() / if starting { 4 } else { 1 };
-        self.status_at = turn.now + every;
-    }
-
-    /// Tells a client who leads and how far the order is, and a node also what this one asks.
-    fn tell_status(&self, party: Party, turn: &mut Turn<'_>) {
-        let (now, stuck) = (turn.now, turn.is_in_trouble());
-        let status = Message::Status(self.ordering.status(turn.member, now, stuck));
-        match party {
-            Party::Client(client) => turn.fx.send(To::Client(client), &status),
-            Party::Node(node) => turn.send_to(node, &status),
         }
     }
 

@@ -13,7 +13,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | [`pacemaker`], `suspicion` | when a proposer suspects its leader, and how votes become a proof |
+//! | [`pacemaker`], `suspicion`, `voting` | when a proposer suspects its leader, and how votes become a proof |
 //! | `open_votes` | the votes that a leader must not leave undecided |
 //! | `turn_around`, `link_probe` | whether a leader that makes progress is too slow |
 //! | `hand_over` | a leader lets another proposer lead |
@@ -41,6 +41,7 @@ mod suspicion;
 mod turn_around;
 mod unordered_retries;
 mod verdicts;
+mod voting;
 pub mod voucher;
 pub mod waiting_requests;
 

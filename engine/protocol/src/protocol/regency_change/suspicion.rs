@@ -1,4 +1,4 @@
-//! When a proposer suspects its leader, and how it votes until a regency is proved.
+//! When a proposer suspects its leader. `voting` has what follows.
 //!
 //! | event | rule (protocol.md section 4; see [`pacemaker`](super::pacemaker)) |
 //! |---|---|
@@ -9,9 +9,6 @@
 //! | the leader says that it lost its disk, is silent while a node needs NOOPs, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
 //! | a client does not sign a bundle that f+1 acceptors cannot verify ([`auth_failures`](crate::protocol::client_auth::auth_failures)) | the leader suspects itself |
 //! | the leader proposes two values for one decree | suspect at once |
-//! | suspect | make a signed vote, store it, then send it, and retransmit it until the regency is entered |
-//! | votes of f+1 proposers | amplify them |
-//! | votes of 2f+1 proposers | enter the regency |
 //!
 //! Other faults do not convict a leader, because a liar could fake them. A proposal against the
 //! plan: a liar that signed two reports can make a second valid voucher. A body that does not fit
@@ -22,12 +19,11 @@ use std::time::Duration;
 
 use twostep_crypto::{Signed, Verified};
 
-use crate::machine::{Event, Record, Refusal, Retransmission};
-use crate::message::{Message, ProofOfLeadership, RegencyVote};
+use crate::machine::{Event, Refusal};
+use crate::message::RegencyVote;
 use crate::protocol::client_auth::ClientAuth;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
-use crate::protocol::outbox::PendingSend;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::lacking_retries::LackingRetries;
 use crate::protocol::regency_change::open_votes::OpenVotes;
@@ -45,11 +41,11 @@ pub(crate) struct Suspicion {
     pub pacemaker: Pacemaker,
     pub waiting: WaitingRequests,
     /// The votes of all proposers. None in mode `crash`.
-    votes: Option<RegencyVotes>,
+    pub(super) votes: Option<RegencyVotes>,
     /// The highest regency for which it voted. The vote may not be durable yet.
-    voted: Regency,
-    sent: Option<Signed<RegencyVote>>,
-    resend: Resend,
+    pub(super) voted: Regency,
+    pub(super) sent: Option<Signed<RegencyVote>>,
+    pub(super) resend: Resend,
     pub progress: Decree,
     /// What n_l − f learners acknowledged. f+1 of them are correct, and the others can pull from
     /// these. The leader is judged by this: otherwise, with f lying learners, it could serve a
@@ -60,7 +56,7 @@ pub(crate) struct Suspicion {
     /// Whether the leader owed other work than tracked requests at the end of the last turn.
     owed: bool,
     /// Whether it has suspected the leader of this regency.
-    has_suspected: bool,
+    pub(super) has_suspected: bool,
     /// When to ask the learners what is settled, and how far they must be to answer.
     pub(super) ask_at: Option<(Time, Decree)>,
     /// When to send the waiting requests to the leader again. None while nothing waits.
@@ -343,34 +339,6 @@ impl RegencyChange {
         suspicion.map_or(Decree::NONE, |suspicion| suspicion.common)
     }
 
-    /// Votes for the next regency. In mode `crash` it enters one of its own instead.
-    pub fn suspect(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
-        let Some(suspicion) = &mut self.suspicion else {
-            return;
-        };
-        suspicion.has_suspected = true;
-        if turn.member.crash_only() {
-            self.enter_own_regency(ordering, turn);
-        } else {
-            let regency = suspicion.voted.max(Regency(ordering.regency.0 + 1));
-            turn.observe(Event::Suspected { regency });
-            self.vote_for(regency, turn);
-        }
-    }
-
-    /// Only in mode `crash`.
-    pub(super) fn enter_own_regency(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
-        if !self.lease.may_enter(turn.now) {
-            self.lease.suspect_later();
-            return;
-        }
-        let mut regencies = (ordering.regency.0 + 1..).map(Regency);
-        let regency = regencies.find(|regency| turn.member.leads(*regency));
-        let regency = regency.expect("this node is a proposer");
-        turn.observe(Event::Suspected { regency });
-        self.enter(regency, ProofOfLeadership::default(), ordering, turn);
-    }
-
     /// Suspects the leader of `regency` at once if it proposed two values. Only a liar does that.
     pub fn judge_refused(
         &self,
@@ -383,83 +351,6 @@ impl RegencyChange {
         let trusted = suspicion.is_some_and(|suspicion| suspicion.voted <= regency);
         let lied = why == Refusal::SecondValue && regency == current && !turn.member.crash_only();
         turn.agenda.suspect |= lied && trusted;
-    }
-
-    pub(super) fn vote_for(&mut self, regency: Regency, turn: &mut Turn<'_>) {
-        let suspicion = self.suspicion.as_mut();
-        let Some(suspicion) = suspicion.filter(|suspicion| suspicion.voted < regency) else {
-            return;
-        };
-        suspicion.voted = regency;
-        let member = turn.member;
-        member.signed.count(|signed| signed.votes += 1);
-        let vote = RegencyVote { regency };
-        let vote = member
-            .signing_key()
-            .sign(&member.scope, member.party(), vote);
-        turn.store(&Record::RegencyVote(vote.signed().clone()));
-        turn.send_after_sync(PendingSend::RegencyVote(vote));
-    }
-
-    /// This node's vote is durable: sends it to the other proposers, and counts it here.
-    pub fn send_vote(&mut self, vote: Verified<RegencyVote>, turn: &mut Turn<'_>) {
-        let Some(suspicion) = &mut self.suspicion else {
-            return;
-        };
-        turn.send(
-            turn.member.proposers(),
-            &Message::RegencyVote(vote.signed().clone()),
-        );
-        suspicion.sent = Some(vote.signed().clone());
-        suspicion.resend = Resend::said(turn.now, turn.member.t0());
-        if let Some(votes) = &mut suspicion.votes {
-            votes.take(vote);
-        }
-        turn.agenda.follow_votes = true;
-    }
-
-    pub fn retransmit_vote(&mut self, current: Regency, turn: &mut Turn<'_>) {
-        if let Some(suspicion) = &mut self.suspicion
-            && let Some(vote) = &suspicion.sent
-            && vote.content.regency > current
-            && suspicion.resend.due(turn.now, turn.member.t0())
-        {
-            turn.send(turn.member.proposers(), &Message::RegencyVote(vote.clone()));
-            turn.retransmitted(Retransmission::Vote);
-        }
-    }
-
-    pub fn on_vote(
-        &mut self,
-        vote: Signed<RegencyVote>,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), Refusal> {
-        let votes = self
-            .suspicion
-            .as_mut()
-            .and_then(|suspicion| suspicion.votes.as_mut());
-        let votes = votes.ok_or(Refusal::Role)?;
-        // The signature of an old vote need not be checked.
-        if votes.wants(vote.signer, vote.content.regency) {
-            votes.take(self.verifier.vote(vote)?);
-            turn.agenda.follow_votes = true;
-        }
-        Ok(())
-    }
-
-    /// Enters the regency that 2f+1 proposers want, and votes for the one that f+1 want.
-    pub fn follow_votes(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
-        let suspicion = self.suspicion.as_ref();
-        let Some(votes) = suspicion.and_then(|suspicion| suspicion.votes.as_ref()) else {
-            return;
-        };
-        let tally = votes.tally();
-        if tally.proved > ordering.regency {
-            self.enter(tally.proved, votes.proof(), ordering, turn);
-        }
-        if tally.amplify > ordering.regency && turn.outbox.is_writable() {
-            self.vote_for(tally.amplify, turn);
-        }
     }
 
     pub fn observe_timeout(&mut self, turn: &mut Turn<'_>) {
@@ -480,8 +371,8 @@ mod tests {
     use super::*;
     use crate::configuration::Admission;
     use crate::machine::Input;
-    use crate::message::Status;
     use crate::message::batch::Batch;
+    use crate::message::{Message, Status};
     use crate::protocol::restart::rejoin::fill_window;
     use crate::protocol::testing::{
         Effect, TestNode, batch, bundle, client, identity, request, six,
