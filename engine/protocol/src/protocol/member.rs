@@ -12,10 +12,11 @@ use crate::configuration::{Configuration, Roles, Tuning};
 use crate::machine::Refusal;
 use crate::machine::signature_counts::Checked;
 use crate::message::Seal;
+use crate::message::batch::padding::AuthenticatorBound;
 use crate::message::batch::{Batch, Bundle};
 use crate::protocol::seals::SealKeys;
 use crate::quorum::{FaultModel, Quorums};
-use crate::types::{Decree, NodeId, NodeSet, Party, Regency};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Regency};
 
 pub(crate) struct Member {
     pub configuration: Arc<Configuration>,
@@ -160,12 +161,22 @@ impl Member {
 
     pub fn parse_bundle(&self, bytes: &[u8]) -> Result<Bundle, Refusal> {
         let limits = self.configuration.limits();
-        Ok(Bundle::parse(self.pool.copy(bytes), &self.scope, limits)?)
+        let bundle = Bundle::parse(self.pool.copy(bytes), &self.scope, limits)?;
+        Ok(AuthenticatorBound::of(&self.configuration).trim_bundle(bundle))
     }
 
     pub fn parse(&self, body: Body) -> Result<Batch, Refusal> {
+        self.parse_with(body, |_| {})
+    }
+
+    /// The same, with the digest of each bundle.
+    pub fn parse_with(&self, body: Body, mut each: impl FnMut(&Digest)) -> Result<Batch, Refusal> {
         let limits = self.configuration.limits();
-        Batch::parse(body, &self.scope, limits, |_, _| Ok::<(), Refusal>(()))
+        let batch = Batch::parse(body, &self.scope, limits, |_, digest| {
+            each(digest);
+            Ok::<(), Refusal>(())
+        })?;
+        Ok(AuthenticatorBound::of(&self.configuration).trim(batch))
     }
 
     pub fn signing_key(&self) -> &SigningKey {

@@ -21,6 +21,11 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The most bundles that one peer relays and this node verifies.
 const RELAYS_MAX: usize = 128;
 
+/// For how long a useless proposal counts against its sender, for each byte and for each checked signature.
+/// That is about ten times what the checks take.
+const USELESS_BYTE: Duration = Duration::from_nanos(10);
+const USELESS_SIGNATURE: Duration = Duration::from_micros(500);
+
 /// How many chunks of this length a node may ask of one peer in which time, with a margin for jitter.
 pub(crate) fn chunk_rate(bytes: usize, interval: Duration) -> (usize, Duration) {
     (
@@ -36,8 +41,6 @@ pub struct Peers {
     me: NodeId,
     /// The most signatures of one peer that this node verifies.
     checks_max: usize,
-    /// A leader that this node compares with its own links. It gets a quarter of its share, so it cannot fill them.
-    pub(crate) doubted: Option<NodeId>,
     pub(crate) in_flight: InFlight,
 }
 
@@ -56,6 +59,8 @@ struct Peer {
     repeated_bytes: RateLimit,
     signatures: RateLimit,
     relays: RateLimit,
+    /// Until when the useless proposals of this peer count.
+    useless_until: Time,
 }
 
 /// What one peer has used up since the last quarter interval began.
@@ -117,7 +122,6 @@ impl Peers {
             interval,
             peers: vec![Peer::default(); configuration.members().len()],
             me,
-            doubted: None,
             in_flight: InFlight::new(configuration.members().len()),
             // A referee also gets the voucher in the `Dispute`.
             checks_max: (2 + verdict) * largest,
@@ -175,7 +179,6 @@ impl Peers {
     }
 
     pub fn may_serve(&mut self, node: NodeId, bytes: usize, now: Time) -> bool {
-        let bytes = bytes.saturating_mul(if self.doubted == Some(node) { 4 } else { 1 });
         let interval = self.interval;
         let peer = self.get_mut(node);
         peer.is_some_and(|peer| {
@@ -196,6 +199,27 @@ impl Peers {
         let interval = self.interval;
         let peer = self.get_mut(node);
         peer.is_some_and(|peer| peer.repeated_bytes.take(bytes, max, now, interval))
+    }
+
+    /// Whether this node looks at the body of a proposal. A correct leader repeats what it drops.
+    pub(crate) fn may_read_proposal(&self, node: NodeId, now: Time) -> bool {
+        let peer = self.get(node);
+        peer.is_some_and(|peer| peer.useless_until <= now + self.interval / 4)
+    }
+
+    /// This node has checked a proposal, and has not voted for it.
+    pub(crate) fn on_useless_proposal(
+        &mut self,
+        node: NodeId,
+        bytes: usize,
+        signatures: u64,
+        now: Time,
+    ) {
+        let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
+        let cost = USELESS_BYTE * count(bytes as u64) + USELESS_SIGNATURE * count(signatures);
+        if let Some(peer) = self.get_mut(node) {
+            peer.useless_until = peer.useless_until.max(now) + cost;
+        }
     }
 
     pub fn may_check_relay(&mut self, node: NodeId, now: Time) -> bool {

@@ -1,5 +1,5 @@
 //! A leader that gives the body of one value another length at each node. The value does not cover
-//! authenticators, and in mode `lean` a good signature makes up for any tags.
+//! authenticators. In mode `lean` a good signature makes up for any tags, and nodes cut off those that are too many.
 
 use twostep_engine::machine::To;
 use twostep_engine::message::Message;
@@ -16,17 +16,30 @@ const STEP: usize = 24;
 /// Where the length of the authenticator stands in a bundle.
 const LENGTH_AT: usize = 5;
 
+/// It signs no snapshot, and passes no certificate on.
+#[derive(Default)]
+pub(super) struct SnapshotWithholder;
+
+impl Strategy for SnapshotWithholder {
+    fn on_send(&mut self, to: To, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
+        let withholds = matches!(
+            message,
+            Message::Snapshot(_) | Message::SnapshotCertificate(_)
+        );
+        if withholds {
+            ctx.withhold(to);
+        }
+        withholds
+    }
+}
+
 /// It signs no snapshot, so those of the correct learners must be equal.
 #[derive(Default)]
 pub struct TagPadder;
 
 impl Strategy for TagPadder {
     fn on_send(&mut self, to: To, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
-        if matches!(
-            message,
-            Message::Snapshot(_) | Message::SnapshotCertificate(_)
-        ) {
-            ctx.withhold(to);
+        if SnapshotWithholder.on_send(to, message, ctx) {
             return true;
         }
         let Some(mut proposal) = Proposal::of(to, message) else {

@@ -246,6 +246,15 @@ impl World<'_> {
     fn store(&mut self, node: NodeId, seq: RecordSeq, record: &Record) -> Result<(), Finding> {
         self.statements.stored(node, seq, record);
         self.nodes[node].records += 1;
+        if let Record::Vote { batch, .. } | Record::Learned { batch, .. } = record {
+            // No client sends more than its keys, a signature, and a tag for each node.
+            let most = 64 + 64 + 16 * self.cluster_of(node).nodes().len();
+            let uncovered = batch.body().len() - batch.len_without_authenticators();
+            if uncovered > most * batch.len() as usize && !self.byzantine.contains(node) {
+                let what = format!("n{} stores {uncovered} bytes that no digest covers", node.0);
+                return found(Property::Conduct, what);
+            }
+        }
         // A full journal still has room for the vote of a leader that steps back.
         let full = matches!(
             self.nodes[node].journal,
@@ -296,7 +305,10 @@ impl World<'_> {
             Event::Learned { decree, .. } if !self.byzantine.contains(node) => {
                 self.learned = self.learned.max(decree);
             }
-            Event::SnapshotCertified { decree } => self.snapshot = self.snapshot.max(decree),
+            Event::SnapshotCertified { decree } => {
+                self.snapshot = self.snapshot.max(decree);
+                host.certified_snapshot = decree;
+            }
             Event::Lied { node: liar, lie }
                 if !self.byzantine.contains(node)
                     && !self.byzantine.contains(liar)

@@ -251,6 +251,11 @@ impl Bundle {
         Ok(Bundle { bytes, digest })
     }
 
+    /// The same content with another authenticator.
+    pub(super) fn with_bytes(self, bytes: Body) -> Bundle {
+        Bundle { bytes, ..self }
+    }
+
     pub fn view(&self) -> BundleView<'_> {
         BundleView::skim(&mut Reader::new(&self.bytes)).expect("the bundle was checked")
     }

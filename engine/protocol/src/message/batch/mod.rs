@@ -20,6 +20,7 @@
 
 mod bundle;
 mod malformed;
+pub(crate) mod padding;
 mod requests;
 mod writer;
 

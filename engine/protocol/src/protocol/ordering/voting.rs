@@ -2,18 +2,27 @@
 
 use std::sync::Arc;
 
-use twostep_net::pool::Body;
-
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::message::{Certificate, EndorsedPlan, Message};
 use crate::protocol::client_auth::ClientAuth;
+use crate::protocol::member::Member;
 use crate::protocol::ordering::rules::VoteDecision;
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::{CheckedBatch, Proposal, ReceivedProposal, Vote};
-use crate::types::{Decree, NodeId, NodeSet};
+use crate::types::{Decree, Digest, NodeId, NodeSet};
+
+/// What a node wants to do with a proposal.
+#[derive(Clone, Copy)]
+struct Uses {
+    votes: bool,
+    /// Whether it checks the authenticators.
+    verifies: bool,
+    /// Whether its learner wants the body.
+    wanted: bool,
+}
 
 impl Ordering {
     /// A leader proposes. The acceptor judges the vote before it looks at the body.
@@ -67,44 +76,87 @@ impl Ordering {
         let learner = self.learner.as_ref().filter(|_| regency == self.regency);
         let wanted = learner.is_some_and(|learner| learner.wants(vote));
         if votes || wanted {
-            let ReceivedProposal {
-                seal,
-                body,
-                checked,
-                ..
-            } = proposal;
-            let seal = seal.map(|seal| *seal);
-            if votes && !turn.member.is_genuine(vote, seal) {
-                return Err(Refusal::BadSeal);
+            if !turn.peers.may_read_proposal(from, turn.now) {
+                return Err(Refusal::Share);
             }
-            let (batch, authentic) = parse(body, checked, verifies, turn)?;
-            if batch.value() != vote.value {
-                return Err(Refusal::WrongBody);
+            let (bytes, checked) = (proposal.body.len(), turn.member.verifier.checked().bundles);
+            let uses = Uses {
+                votes,
+                verifies,
+                wanted,
+            };
+            let taken = self.take_proposal(proposal, uses, auth, turn);
+            if taken != Ok(true) {
+                let signatures = turn.member.verifier.checked().bundles - checked;
+                turn.peers
+                    .on_useless_proposal(from, bytes, signatures, turn.now);
             }
-            // A learner executes what is decided, even if this node cannot verify it. In mode
-            // `lean` a node vouches for each body that it holds, so it fetches the others
-            // (`vouching`).
-            if wanted && (!lean || authentic.is_ok()) {
-                self.keep_body(decree, batch.clone(), turn);
-            }
-            let mut proposal = Proposal::new(regency, decree, batch);
-            proposal.seal = seal;
-            match authentic {
-                Ok(()) if votes && self.is_early(decree, &proposal.batch, turn) => {
-                    return Err(Refusal::EarlyTime);
-                }
-                Ok(()) if votes => {
-                    auth.drop_unverified(decree);
-                    self.vote(proposal, turn);
-                }
-                Err(why) if votes => {
-                    auth.keep_unverified(proposal, turn);
-                    return Err(why);
-                }
-                _ => {}
-            }
+            taken?;
         }
         decision.map_or(Ok(()), |decision| decision.map(drop))
+    }
+
+    /// Checks a proposal, the cheap things first. Returns whether this node has used its body.
+    fn take_proposal(
+        &mut self,
+        proposal: ReceivedProposal,
+        Uses {
+            votes,
+            verifies,
+            wanted,
+        }: Uses,
+        auth: &mut ClientAuth,
+        turn: &mut Turn<'_>,
+    ) -> Result<bool, Refusal> {
+        let (member, vote) = (turn.member, proposal.vote);
+        let seal = proposal.seal.map(|seal| *seal);
+        if votes && !member.is_genuine(vote, seal) {
+            return Err(Refusal::BadSeal);
+        }
+        let mut digests = Vec::new();
+        let (batch, authentic) = match proposal.checked {
+            Some(CheckedBatch { batch, authentic }) if authentic.is_some() || !verifies => {
+                (batch, authentic)
+            }
+            _ => (
+                member.parse_with(proposal.body, |it| digests.push(*it))?,
+                None,
+            ),
+        };
+        if batch.value() != vote.value {
+            return Err(Refusal::WrongBody);
+        }
+        let is_early = votes && self.is_early(vote.decree, &batch, turn);
+        if is_early && !wanted {
+            return Err(Refusal::EarlyTime);
+        }
+        let authentic = match authentic {
+            _ if !verifies => Ok(()),
+            Some(authentic) => authentic,
+            None => verify(&batch, &digests, member),
+        };
+        // A learner executes what is decided, even if this node cannot verify it. In mode
+        // `lean` a node vouches for each body that it holds, so it fetches the others
+        // (`vouching`).
+        let keeps = wanted && (!member.is_lean() || authentic.is_ok());
+        if keeps {
+            self.keep_body(vote.decree, batch.clone(), turn);
+        }
+        if !votes {
+            return Ok(keeps);
+        }
+        let mut proposal = Proposal::new(vote.regency, vote.decree, batch);
+        proposal.seal = seal;
+        if let Err(why) = authentic {
+            auth.keep_unverified(proposal, turn);
+            return Err(why);
+        }
+        if is_early {
+            return Err(Refusal::EarlyTime);
+        }
+        auth.drop_unverified(vote.decree);
+        self.vote(proposal, turn);
+        Ok(true)
     }
 
     /// Why no body could make this node vote, if the leader is to blame.
@@ -322,31 +374,18 @@ impl Ordering {
     }
 }
 
-/// Parses a body. If `verifies`, also returns whether its bundles are authentic.
-fn parse(
-    body: Body,
-    checked: Option<CheckedBatch>,
-    verifies: bool,
-    turn: &Turn<'_>,
-) -> Result<(Batch, Result<(), Refusal>), Refusal> {
-    match checked {
-        Some(checked) if !verifies => return Ok((checked.batch, Ok(()))),
-        Some(CheckedBatch {
-            batch,
-            authentic: Some(authentic),
-        }) => return Ok((batch, authentic)),
-        Some(_) | None => {}
-    }
-    let member = turn.member;
+/// Whether the bundles of a batch, which have these digests, are authentic.
+fn verify(batch: &Batch, digests: &[Digest], member: &Member) -> Result<(), Refusal> {
+    assert_eq!(
+        digests.len(),
+        batch.len() as usize,
+        "each bundle has a digest"
+    );
     let mut verifier = member.verifier.batch();
-    let limits = member.configuration.limits();
-    let batch = Batch::parse(body, &member.scope, limits, |bundle, digest| {
-        if verifies {
-            verifier.check(bundle, digest);
-        }
-        Ok::<(), Refusal>(())
-    })?;
-    Ok((batch, verifier.finish()))
+    for (bundle, digest) in batch.bundles().zip(digests) {
+        verifier.check(&bundle, digest);
+    }
+    verifier.finish()
 }
 
 #[cfg(test)]

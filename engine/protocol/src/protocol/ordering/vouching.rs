@@ -69,6 +69,9 @@ impl Ordering {
         } else {
             member.verify(&batch)
         };
+        if verified == Err(Refusal::Unauthentic) {
+            turn.peers.on_bad_signature(from, turn.now);
+        }
         if verified.is_err() {
             // Each report may name a window of values, and so may the plan and the learner.
             let most = (member.acceptors().len() as u64 + 2) * member.window();

@@ -23,6 +23,7 @@ use twostep_net::pool::{Body, Pool};
 use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
+use crate::message::batch::padding::AuthenticatorBound;
 use crate::message::batch::{Batch, Bundle};
 use crate::message::wire::{self, Bounds};
 use crate::protocol::verifier::RequestVerifier;
@@ -74,7 +75,7 @@ impl Prechecked {
                 Content::Submit {
                     client,
                     retry,
-                    bundle: bundle.ok()?,
+                    bundle: AuthenticatorBound::of(configuration).trim_bundle(bundle.ok()?),
                     authentic: None,
                 }
             }
@@ -260,12 +261,14 @@ impl Precheck {
         });
         let batch = batch.ok().filter(|batch| batch.value() == vote.value)?;
         let authentic = self.accepts.then(|| verifier.finish());
+        let batch = AuthenticatorBound::of(&self.configuration).trim(batch);
         Some(CheckedBatch { batch, authentic })
     }
 
     fn parse(&self, bytes: &[u8]) -> Option<Bundle> {
         let limits = self.configuration.limits();
-        Bundle::parse(self.pool.copy(bytes), &self.scope, limits).ok()
+        let bundle = Bundle::parse(self.pool.copy(bytes), &self.scope, limits).ok()?;
+        Some(AuthenticatorBound::of(&self.configuration).trim_bundle(bundle))
     }
 
     fn submit(
