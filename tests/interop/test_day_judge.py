@@ -192,10 +192,10 @@ class Judge(unittest.TestCase):
         self.breaks("no_consumer_is_cut_off")
 
     def test_the_leader_stays(self):
-        for at in 5, BEGINS[Kind.OUTAGE] + 11, *(BEGINS[kind] + 1 for kind in (Kind.REPEAT, Kind.BACKUP, Kind.SLOW)):
+        for at in 5, BEGINS[Kind.OUTAGE] + 11, *(BEGINS[kind] + 1 for kind in (Kind.BURST, Kind.REPEAT, Kind.BACKUP, Kind.SLOW)):
             self.history.leader_changes.append(Incident(at, ""))
             self.breaks("the_leader_stays")
-        for kind in Kind.BURST, Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT:
+        for kind in Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT:
             self.history.leader_changes.append(Incident(BEGINS[kind] + 1, ""))
             self.breaks()
 

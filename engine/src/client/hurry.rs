@@ -2,7 +2,7 @@
 //!
 //! Nodes judge a leader only by retries, and the time-out and the window of a client follow the answers. So a
 //! leader that slows down little by little would never be judged. If the cluster is far away or busy, an early
-//! retry does not help, and the client tries it ever more seldom.
+//! retry does not help, and the client pauses. The pause does not grow, because a leader could cause it.
 
 use std::time::Duration;
 
@@ -14,9 +14,8 @@ use crate::types::Time;
 const BYTES_MAX: usize = 256 << 10;
 /// How long a hurry lasts after the last slow call, in `retry`.
 const LASTS: u32 = 20;
-/// The pause after a hurry that did not help, in `retry`. It doubles up to the second number.
-const PAUSE_MIN: u32 = 10;
-const PAUSE_MAX: u32 = 320;
+/// The pause after a hurry that did not help, in `retry`.
+const PAUSE: u32 = 10;
 
 /// A number of calls, and their bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +38,6 @@ pub(super) struct Hurry {
     /// How many calls may be hurried at a time.
     window: usize,
     paused_until: Time,
-    pause: u32,
     /// The calls that were answered in the period that ends at this time.
     served: (Time, Amount),
 }
@@ -51,7 +49,6 @@ impl Hurry {
             until: None,
             window: 1,
             paused_until: Time(0),
-            pause: PAUSE_MIN,
             served: (Time(0), Amount::default()),
         }
     }
@@ -84,17 +81,14 @@ impl Hurry {
 
     fn begin_if_slow(&mut self, begun: Time, now: Time) {
         if now >= self.paused_until && self.slow_at(begun) <= now {
-            let before = self.until.replace(now + self.retry.saturating_mul(LASTS));
-            if before.is_some_and(|ended| ended <= now) && self.window > 1 {
-                self.pause = PAUSE_MIN;
-            }
+            self.until = Some(now + self.retry.saturating_mul(LASTS));
         }
     }
 
     pub fn on_late(&mut self, now: Time) {
         if self.until.take().is_some() {
-            self.paused_until = now + self.retry.saturating_mul(self.pause);
-            (self.window, self.pause) = (1, PAUSE_MAX.min(self.pause * 2));
+            self.paused_until = now + self.retry.saturating_mul(PAUSE);
+            self.window = 1;
         }
     }
 
@@ -149,9 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn most_calls_are_hurried_if_that_helps_and_hardly_any_if_not() {
+    fn most_calls_are_hurried_if_that_helps_and_few_if_not() {
         assert_eq!(hurried_and_slow(MS * 250), (1000, 100));
-        assert!((10..25).contains(&hurried_and_slow(MS * 500).0));
+        assert!((300..=400).contains(&hurried_and_slow(MS * 500).0));
     }
 
     #[test]

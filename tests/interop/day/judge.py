@@ -6,8 +6,8 @@ from itertools import pairwise
 
 from .history import Append, Failure, History, Kind, Lag, Place, Sighting
 
-# These change the leader by design. A burst may, until nodes can tell load from a slow leader.
-MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.BURST}
+# These change the leader by design.
+MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT}
 # These alerts are true once a node has been down for a minute, less one scrape and one evaluation.
 ALERTS_OF_OUTAGES = {"TwostepNodeDown", "TwostepGatewayLacksLink"}
 OUTAGE_THAT_ALERTS_S = 50

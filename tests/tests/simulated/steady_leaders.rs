@@ -1,4 +1,4 @@
-//! Neither a client nor a load deposes a correct leader (protocol.md section 4).
+//! Neither a client nor a burst deposes a correct leader, and lasting load does so only at first (protocol.md section 4).
 
 use std::time::Duration;
 
@@ -89,16 +89,11 @@ fn a_past_queue_excuses_no_dead_leader() {
         pass(&mut world, MS * 400);
     }
     pass(&mut world, SECOND * 2);
-    let before = world.sent_bytes(End::Node(NodeId(1)));
     world.stop(NodeId(0)).expect("clean");
     world.ask(0, 1);
     assert_eq!(
         world.run(T0 * 3, |world| world.regency_changes() > 0),
         Ok(true)
-    );
-    assert!(
-        world.sent_bytes(End::Node(NodeId(1))) > before + (16 << 10),
-        "it has probed again"
     );
 }
 
@@ -129,9 +124,9 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
     let model = scenario.model;
     let open = scenario.clients.count * scenario.clients.sessions * scenario.clients.pipeline;
     let mut world = World::new(scenario, 1, &Honest, false);
-    let mut changes = 0;
+    let (mut changes, mut early) = (0, 0);
     // In mode `crash` each proposer that suspects enters a regency of its own, and only the highest leads.
-    for _ in 0..60_000 {
+    for step in 0..60_000 {
         let before = world.regency_changes();
         pass(&mut world, MS * 10);
         let new = world.regency_changes() - before;
@@ -140,16 +135,18 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
         } else {
             new
         };
+        early = if step < 30_000 { changes } else { early };
     }
     let calls = world.committed;
     let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();
     println!("{model}: {calls} calls of {mean:?} each, {changes} changes");
-    assert!(changes <= 1 && mean > slower_than);
+    // The first leader has measured nothing yet. Then f+1 others must show that they are no better.
+    assert!(changes <= 3 && changes == early && mean > slower_than);
 }
 
 #[test]
 #[ignore = "slow"]
-fn ten_minutes_of_overload_change_the_leader_at_most_once() {
+fn ten_minutes_of_overload_change_the_leader_only_at_first() {
     for model in MODELS {
         let mut scenario = lan(model, 8, 32);
         scenario.scale.as_mut().unwrap().costs.kib = 2_000_000;
@@ -159,7 +156,7 @@ fn ten_minutes_of_overload_change_the_leader_at_most_once() {
 
 #[test]
 #[ignore = "slow"]
-fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
+fn ten_minutes_of_full_slow_links_change_the_leader_only_at_first() {
     let near = MODELS.map(|model| (model, 4, 250));
     for (model, clients, delay_us) in near.into_iter().chain([(FaultModel::Lean, 16, 10_000)]) {
         lasts_ten_minutes(with_links(lan(model, clients, 64), delay_us, 2), SECOND);
@@ -168,7 +165,7 @@ fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
 
 #[test]
 #[ignore = "slow"]
-fn ten_minutes_of_slow_disks_change_the_leader_at_most_once() {
+fn ten_minutes_of_slow_disks_change_the_leader_only_at_first() {
     for model in MODELS {
         let mut scenario = lan(model, 4, 4);
         scenario.scale = None;

@@ -199,7 +199,6 @@ impl SubProtocols {
                 if InFlight::is_own(number) {
                     return Ok(());
                 }
-                change.on_pong(from, number, turn);
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
                 if let Some(round_trip) = trips.to_quorum() {
@@ -493,11 +492,7 @@ impl SubProtocols {
             return if held { Ok(()) } else { kept };
         }
         let bytes = body.len();
-        let batch = ordering.take_body(from, (decree, value), body, turn);
-        if batch == Err(Refusal::Unauthentic) {
-            turn.peers.on_bad_signature(from, turn.now);
-        }
-        let batch = batch?;
+        let batch = ordering.take_body(from, (decree, value), body, turn)?;
         if gathered || doubted {
             ordering.keep_verified(decree, &batch, turn.member);
         }

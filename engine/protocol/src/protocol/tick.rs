@@ -53,8 +53,7 @@ impl SubProtocols {
         self.propose(turn);
         let ordering = &mut self.ordering;
         ordering.acknowledge(turn);
-        let leaving = |bytes| self.regency_change.leaving_time(bytes, turn);
-        for (proposal, receivers) in ordering.overdue_proposals(leaving, turn) {
+        for (proposal, receivers) in ordering.overdue_proposals(turn) {
             if !turn.repeat_proposal(receivers, &proposal).is_empty() {
                 turn.retransmitted(Retransmission::Propose);
             }

@@ -2,6 +2,7 @@
 //! gives them work.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use twostep_engine::machine::To;
 use twostep_engine::message::Message;
@@ -9,6 +10,9 @@ use twostep_engine::types::{NodeId, NodeSet, Party, Time};
 
 use super::replica::{Context, Delayed};
 use super::{ACCOMPLICE, Strategy};
+
+/// Eight intervals of the default length.
+const PERIOD_NS: u64 = 4_000_000_000;
 
 /// It serves its accomplice at once. While that one calls, it holds retries for `PER_CENT` of T, and the
 /// first copies of other clients ever longer.
@@ -24,12 +28,7 @@ impl<const PER_CENT: u32> Strategy for SeemsBusy<PER_CENT> {
             return true;
         };
         let (now, timeout) = (ctx.now, ctx.node.timeout);
-        let is_help = ctx.node.bundle(bundle).is_some_and(|bundle| {
-            bundle
-                .view()
-                .requests()
-                .any(|one| one.operation.starts_with(ACCOMPLICE))
-        });
+        let is_help = is_of_accomplice(bundle, ctx);
         if is_help && !retry {
             self.helped.get_or_insert((now, now)).1 = now;
             return true;
@@ -49,6 +48,61 @@ impl<const PER_CENT: u32> Strategy for SeemsBusy<PER_CENT> {
         ctx.deliver_at(now + held, from, Delayed::Submit { retry, bundle });
         false
     }
+}
+
+/// It serves its accomplice at once. In 11 of 65 periods it holds other calls until the period ends, and otherwise
+/// each retry for 0.9·T0.
+#[derive(Default)]
+pub(super) struct BurstFaker;
+
+impl Strategy for BurstFaker {
+    fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
+        let (now, t0) = (ctx.now, ctx.node.t0);
+        // Late periods harm most if they are apart, because clients pause after each.
+        let (period, within) = (now.0 / PERIOD_NS, now.0 % PERIOD_NS);
+        let is_late = (period % 65).is_multiple_of(6);
+        hold_others(from, message, ctx, |retry| match retry {
+            _ if is_late => Duration::from_nanos(PERIOD_NS - within),
+            true => t0 * 9 / 10,
+            false => t0 * 7,
+        })
+    }
+}
+
+/// It serves its accomplice at once, and holds each other call for eight T0. The accomplice has made earlier leaders slow.
+#[derive(Default)]
+pub(super) struct Heir;
+
+impl Strategy for Heir {
+    fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
+        let held = ctx.node.t0 * 8;
+        hold_others(from, message, ctx, |_| held)
+    }
+}
+
+/// As leader: holds a bundle that is not the accomplice's. `held` gets whether it is a retry. Returns false if it does.
+fn hold_others(
+    from: Party,
+    message: &Message<'_>,
+    ctx: &mut Context<'_>,
+    held: impl FnOnce(bool) -> Duration,
+) -> bool {
+    let (&Message::Submit { retry, bundle }, true) = (message, ctx.node.leads()) else {
+        return true;
+    };
+    if is_of_accomplice(bundle, ctx) {
+        return true;
+    }
+    let (at, bundle) = (ctx.now + held(retry), bundle.to_vec());
+    ctx.deliver_at(at, from, Delayed::Submit { retry, bundle });
+    false
+}
+
+pub(super) fn is_of_accomplice(bundle: &[u8], ctx: &Context<'_>) -> bool {
+    ctx.node.bundle(bundle).is_some_and(|bundle| {
+        let mut requests = bundle.view().requests();
+        requests.any(|one| one.operation.starts_with(ACCOMPLICE))
+    })
 }
 
 /// It tells each client that its links are full.

@@ -23,6 +23,7 @@
 //! | `restless-leader` | proposer | hands its place over as often as it can, and tells only some | no second hand-over before W decrees; no new time (4) |
 //! | `lead-keeper` | proposer | hands the lead back to the first liar before a correct proposer has its turn | no hand-over while work waits, or during a probation (4) |
 //! | `tag-padder` | proposer | sends each node the same value with another number of tags, and signs no snapshot | snapshots are due by what the value covers (5.4) |
+//! | `snapshot-withholder` | learner | signs no snapshot | a learner that leaves serves the late ones (9) |
 //! | `chain-splitter` | proposer | lets f learners execute a value that is not decided, and the next decree after it | tentative answers name their chain (lean.md) |
 //! | `reordering-leader` | proposer | orders the newest bundles first | only the next sequence of a producer appends (15) |
 //! | `batch-skipper` | proposer | lets f learners roll back a batch of a producer, and then proposes the next one | a rollback discards the forecast (15) |
@@ -45,9 +46,11 @@
 //! | `gap-leaver`, `lone-gap-leaver` | proposer | keeps a NOOP at the end of the window, at all acceptors or at one | open votes are work that waits (4) |
 //! | `vote-claimer` | acceptor | names a vote that it never cast to all but the leader | proposers ask the leader for the decree (4) |
 //! | `call-holder`, `call-hoarder` | proposer | holds each retry for 0.9·T, or for 15·T, and repeats an old bundle meanwhile | the turn-around (4) |
-//! | `busy-holder`, `busy-hoarder` | proposer | the same while it serves a lying client at once | nothing that a leader orders excuses it (4) |
+//! | `busy-holder`, `busy-hoarder` | proposer | the same while it serves a lying client at once | late periods count, whatever a leader orders (4) |
 //! | `learner-delayer` | proposer | keeps all correct learners but one behind | a retry waits until n_l − f learners have it (4) |
-//! | `probe-jammer` | proposer | fills the links of the others when it expects their probes | the best of eight probes at varying times counts (4) |
+//! | `probe-jammer` | proposer | fills the links of the others while it holds retries | late periods count, whatever the others measure (4) |
+//! | `burst-faker` | proposer | beside a lying client, holds all calls in as many periods as pass for a burst | most periods must be prompt (4) |
+//! | `heir` | proposer | holds calls for as long as a lying client has made earlier leaders need | records are per client, and shrink with the load (4) |
 //! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
 //! | `replaying-censor` | proposer | orders the old bundles of one client, and none of its new ones | proposers time one retry of that client (gate.md) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
@@ -95,7 +98,7 @@ use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
 use self::endorsing::{FalseEndorser, VerdictForger};
-use self::excusing::{LearnerDelayer, SeemsBusy, Throttler};
+use self::excusing::{BurstFaker, Heir, LearnerDelayer, SeemsBusy, Throttler};
 use self::favouring::Favourer;
 use self::gaps::{GapLeaver, VoteClaimer};
 use self::holding::CallHolder;
@@ -104,7 +107,7 @@ use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
 use self::pacing::PaceLiar;
-use self::padding::TagPadder;
+use self::padding::{SnapshotWithholder, TagPadder};
 use self::rejoining::{BirthForger, PromiseLiar};
 use self::reordering::Reorderer;
 use self::replaying::ReplayingCensor;
@@ -206,12 +209,15 @@ const DIRECTED: &[Entry] = &[
     entry("busy-holder", proposer, make::<SeemsBusy<90>>),
     entry("learner-delayer", proposer, make::<LearnerDelayer>),
     entry("probe-jammer", proposer, make::<ProbeJammer>),
+    entry("burst-faker", proposer, make::<BurstFaker>),
+    entry("heir", proposer, make::<Heir>),
     entry("throttler", proposer, make::<Throttler>),
     entry("replaying-censor", proposer, make::<ReplayingCensor>),
 ];
 
 /// These need a world that suits them, so only the mixed draw has them.
-const SCHEMES: [Entry; 7] = [
+const SCHEMES: [Entry; 8] = [
+    entry("snapshot-withholder", learner, make::<SnapshotWithholder>),
     entry(SEEMS_BUSY, proposer, make::<SeemsBusy<1500>>),
     entry("slow-source", learner, make::<SlowSource>),
     entry("batch-skipper", proposer, make::<BatchSkipper>),

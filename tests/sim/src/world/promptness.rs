@@ -15,6 +15,9 @@ const CALLS: u32 = 3;
 /// What an accomplice sends in each T0/2.
 const ACCOMPLICE_BYTES: usize = 6 << 10;
 
+/// How long a burst may last.
+const BURST_INTERVALS: u32 = 96;
+
 impl World<'_> {
     /// The world is healed and at rest. Returns what took too long, if anything did.
     pub(crate) fn find_slow_call(&mut self) -> Result<Option<String>, Violation> {
@@ -61,7 +64,35 @@ impl World<'_> {
             }
             self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
         }
-        Ok(None)
+        match accomplice {
+            Some(rogue) if self.byzantine.contains(self.leader()) => {
+                self.find_lasting_excuse(rogue)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The accomplice sends so much that it looks like a burst. The manual gives such a leader 48 s.
+    fn find_lasting_excuse(&mut self, mut accomplice: Rogue) -> Result<Option<String>, Violation> {
+        let (t0, regency) = (self.scenario.tuning.t0, self.regencies.last().copied());
+        let is_replaced = |world: &World<'_>| world.regencies.last().copied() != regency;
+        let load = (ACCOMPLICE_BYTES, t0 / 8);
+        let (until, mut slow) = (self.now + t0 * BURST_INTERVALS * 2, 0);
+        self.reached.note("leader with a busy accomplice");
+        while self.now < until && !is_replaced(self) {
+            let (committed, asked) = (self.committed, self.now);
+            self.ask(0, 1);
+            accomplice.keep_busy(self, load, self.rest_bound(), |world| {
+                world.committed > committed
+            })?;
+            slow += u32::from(
+                self.now.since(asked) > self.scenario.clients.retry * 3 + self.turn_around_bound(),
+            );
+        }
+        let leader = self.leader().0;
+        let what =
+            format!("n{leader} has held {slow} calls beside a busy accomplice, and still leads");
+        Ok((slow > CALLS && !is_replaced(self)).then_some(what))
     }
 
     /// A liar's replays, or its accomplice, can use up small allowances of client 0. The leader then gets

@@ -112,6 +112,8 @@ pub(crate) struct Ordering {
     pub is_near: bool,
     /// The nodes to which a message costs more than its delay. Empty unless they make a quorum.
     pub adjacent: NodeSet,
+    /// The bytes of all bundles that this node has learned since its start.
+    pub learned_bytes: u64,
     pub acks: Acks,
     ack_progress: AckProgress,
     pub agreed_time: AgreedTime,
@@ -157,6 +159,7 @@ impl Ordering {
             routes: reply_routes::ReplyRoutes::default(),
             is_near: false,
             adjacent: NodeSet::EMPTY,
+            learned_bytes: 0,
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),
             agreed_time: AgreedTime::new(configuration),

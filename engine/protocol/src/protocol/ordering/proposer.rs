@@ -479,17 +479,6 @@ impl Proposer {
         &mut self,
         now: Time,
         done: Decree,
-        send: impl FnMut(Decree, &Batch) -> usize,
-    ) {
-        self.retransmit_after(now, done, |_| Duration::ZERO, send);
-    }
-
-    /// The same on slow links. `leaving`: how long the copies of a body of this length may take to leave.
-    pub(crate) fn retransmit_after(
-        &mut self,
-        now: Time,
-        done: Decree,
-        leaving: impl Fn(usize) -> Duration,
         mut send: impl FnMut(Decree, &Batch) -> usize,
     ) {
         let mut next = Earliest::default();
@@ -505,11 +494,8 @@ impl Proposer {
                 continue;
             };
             let first = open.resend.is_first();
-            let leaving = leaving(open.batch.body().len());
             if decree <= done {
                 open.resend.stop();
-            } else if first && open.sent_at + leaving > now {
-                open.resend.postpone(open.sent_at + leaving);
             } else if first && decree <= self.learned && open.sent_at + self.delayed_within > now {
                 open.resend.postpone(open.sent_at + self.delayed_within);
             } else if open.resend.is_first() && restarted > now {
@@ -520,7 +506,6 @@ impl Proposer {
                 open.resend.postpone(now + self.pace.wait(0));
             } else if open.resend.due(now, self.pace) {
                 let copies = send(decree, &open.batch);
-                open.resend.postpone(now + leaving);
                 room = room.saturating_sub(message_bytes(&open.batch) * copies as u64);
                 if first {
                     self.pace.timed_out(open.sent_at, now);

@@ -129,11 +129,7 @@ impl Ordering {
 
     /// The proposals to send again, each to the acceptors whose votes this node has not seen, and to
     /// the learners that lack it.
-    pub fn overdue_proposals(
-        &mut self,
-        leaving: impl Fn(usize) -> Duration,
-        turn: &Turn<'_>,
-    ) -> Vec<(Proposal, NodeSet)> {
+    pub fn overdue_proposals(&mut self, turn: &Turn<'_>) -> Vec<(Proposal, NodeSet)> {
         let acknowledged = self.acks.reached_by(turn.member.quorums().ack);
         let learned = self.learned_ahead_of_acks(turn.member);
         let pullable = self.progress(turn.member);
@@ -157,7 +153,7 @@ impl Ordering {
         let held = acks.held_by(turn.member.quorums().ack);
         let done = held.max(self.checkpoints.low);
         let (learner, member) = (self.learner.as_ref(), turn.member);
-        proposer.retransmit_after(turn.now, done, leaving, |decree, batch| {
+        proposer.retransmit(turn.now, done, |decree, batch| {
             // After this node has learned the decree, it knows no votes. Others may lack some: those
             // of liars, and those of an earlier regency.
             let voters = learner.map_or(NodeSet::EMPTY, |one| one.voters(decree, regency));

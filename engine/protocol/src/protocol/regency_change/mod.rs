@@ -15,7 +15,7 @@
 //! |---|---|
 //! | [`pacemaker`], `suspicion`, `voting` | when a proposer suspects its leader, and how votes become a proof |
 //! | `open_votes` | the votes that a leader must not leave undecided |
-//! | `turn_around`, `link_probe` | whether a leader that makes progress is too slow |
+//! | `turn_around`, `long_waits` | whether a leader that makes progress is too slow |
 //! | `hand_over` | a leader lets another proposer lead |
 //! | [`waiting_requests`], `retries`, `settling` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
@@ -30,7 +30,7 @@ mod hand_over;
 mod lacking_retries;
 mod leading;
 pub mod lease;
-mod link_probe;
+mod long_waits;
 pub mod new_leader;
 mod open_votes;
 pub mod pacemaker;
@@ -150,7 +150,8 @@ impl RegencyChange {
             .hand_overs
             .on_regency((before, regency), self.common(), turn.now);
         if let Some(suspicion) = &mut self.suspicion {
-            suspicion.on_regency(handed.is_some(), turn.now);
+            let leader = turn.member.configuration.leader(before);
+            suspicion.on_regency(leader, handed.is_some(), turn);
             if let Some(handed) = handed {
                 turn.send(turn.member.proposers(), &Message::HandOver(handed));
             }

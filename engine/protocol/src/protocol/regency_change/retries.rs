@@ -154,8 +154,7 @@ impl RegencyChange {
         if turn.peers.has_spent_checks(from, now) {
             return Err(Refusal::Share);
         }
-        let limits = member.configuration.limits();
-        let bundle = Bundle::parse(member.pool.copy(bytes), &member.scope, limits)?;
+        let bundle = member.parse_bundle(bytes)?;
         if !is_signed(&bundle, member) {
             return Err(Refusal::Unauthentic);
         }

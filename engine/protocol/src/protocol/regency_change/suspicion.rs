@@ -144,25 +144,23 @@ impl Suspicion {
     }
 
     /// Whether the leader is too slow, although it may make progress. A leader hurries instead.
-    fn is_slow(&mut self, regency: Regency, own: Measured, turn: &mut Turn<'_>) -> bool {
+    fn is_slow(&mut self, regency: Regency, own: Measured, turn: &Turn<'_>) -> bool {
         let judge = &mut self.turn_around;
         // A late request stays late, and one vote is enough.
         let has_voted = self.voted > regency;
-        if has_voted {
-            judge.restart();
-        } else {
-            judge.probe_links(&self.waiting, &self.pacemaker, own, turn);
-        }
         // Nobody lies in mode `crash`, and one proposer with a slow link could depose leader after leader.
         if turn.member.crash_only() {
             return false;
         }
+        // The leader keeps the figures too, because it will judge its successors by them.
+        let stays_slow = judge.waits_stay_long(&self.waiting, own, turn);
         if turn.member.leads(regency) {
             let is_urgent = judge.must_hurry(&self.waiting, turn) && own.executed.is_some();
             self.unordered.set_urgent(is_urgent);
             return false;
         }
-        !has_voted && judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
+        let is_slow = judge.is_slow(&self.waiting, &self.pacemaker, own, turn);
+        !has_voted && (stays_slow || is_slow)
     }
 
     /// Whether work waits that the leader must do before it may hand its place over.
@@ -179,8 +177,9 @@ impl Suspicion {
         votes.map_or_else(Vec::new, |votes| votes.support(regency))
     }
 
-    /// A regency begins. One that was `handed` over gets no new time.
-    pub(super) fn on_regency(&mut self, handed: bool, now: Time) {
+    /// A regency follows that of `leader`. One that was `handed` over gets no new time.
+    pub(super) fn on_regency(&mut self, leader: NodeId, handed: bool, turn: &Turn<'_>) {
+        let now = turn.now;
         let has_failed = std::mem::take(&mut self.has_suspected) || self.is_owed_work();
         if !handed {
             // Otherwise an operator or other proposers wanted this, and nothing says that T is too short.
@@ -190,6 +189,7 @@ impl Suspicion {
                 self.pacemaker.restart(now, self.progress);
             }
             self.waiting.restart(now, self.progress);
+            self.turn_around.on_replaced(leader, turn);
         }
         self.inherited = self.progress;
         self.unordered.clear();
@@ -211,8 +211,7 @@ impl Suspicion {
             overdue,
             resend,
             ask_at,
-            self.turn_around.due,
-            self.turn_around.probe.deadline(),
+            self.turn_around.deadline(),
             self.relay_at,
             self.review_at.map(|(at, _)| at),
             self.lacking.deadline(),
@@ -240,7 +239,9 @@ impl RegencyChange {
         suspicion.pacemaker.set_t0(member.t0());
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
-        let allowance = suspicion.turn_around.timer_allowance(step, turn);
+        let judge = &mut suspicion.turn_around;
+        judge.on_learned(ordering.learned_bytes, turn);
+        let allowance = judge.allowance(step, turn);
         // Only a T0 far below the default is shorter than the pace of empty decrees.
         let for_fill = fill_time.saturating_sub(member.t0());
         let for_fill = for_fill * u32::from(suspicion.waiting.is_empty());
@@ -257,6 +258,8 @@ impl RegencyChange {
         }
         if common > suspicion.common {
             suspicion.common = common;
+            let waited = suspicion.pacemaker.waited(now);
+            suspicion.turn_around.on_progress(waited, member);
             suspicion.pacemaker.on_progress(now, common);
         }
         let leader = member.configuration.leader(ordering.regency);
@@ -301,36 +304,14 @@ impl RegencyChange {
         let overdue = suspicion.waiting.is_overdue(now, progress, limits);
         let unsigned = auth.gives_up(now, timeout / 2);
         let own = Measured {
+            leader,
             trips,
-            work,
             executed: Some(ordering.execution.executed).filter(|_| ordering.answers_questions()),
             common,
         };
-        let slow = !fired && suspicion.is_slow(ordering.regency, own, turn);
-        let probes = suspicion.turn_around.probe.deadline().is_some();
-        turn.peers.doubted = (probes && !member.crash_only()).then_some(leader);
+        let slow = suspicion.is_slow(ordering.regency, own, turn);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
-    }
-
-    /// How long a leader waits at least before it repeats a body. It is zero in a healthy cluster, and leaves
-    /// time for a repeat before the timers fire.
-    pub fn leaving_time(&self, bytes: usize, turn: &Turn<'_>) -> Duration {
-        self.suspicion.as_ref().map_or(Duration::ZERO, |suspicion| {
-            let probe = &suspicion.turn_around.probe;
-            let sending = probe
-                .time_for(bytes * 2, turn.now, turn.member)
-                .unwrap_or_default();
-            sending.min(suspicion.pacemaker.allowance() / 2)
-        })
-    }
-
-    /// A node answers a ping, perhaps that of a probe.
-    pub fn on_pong(&mut self, from: NodeId, number: u64, turn: &Turn<'_>) {
-        if let Some(suspicion) = &mut self.suspicion {
-            let probe = &mut suspicion.turn_around.probe;
-            probe.on_pong(from, number, turn.now, turn.member);
-        }
     }
 
     /// What n_l − f learners acknowledged, as far as this proposer knows.

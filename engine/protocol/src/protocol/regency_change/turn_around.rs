@@ -1,98 +1,159 @@
 //! Whether the leader is slower than the others would be (protocol.md section 4, "Turn-around").
 //!
 //! Any decree restarts the timer, also an empty one. So a proposer also limits how long a retry waits, and
-//! how long the leader's pings take. The limit is T and the [`allowance`] for what the proposer measures
-//! of its own disk, execution and links.
+//! how long the leader's pings take. A leader that has little to decide gets T and the [`allowance`]. A liar can
+//! make itself busy and stretch the allowance, so [`LongWaits`] counts each wait above T0, with no excuse.
 
 use std::time::Duration;
 
-use crate::protocol::regency_change::link_probe::LinkProbe;
+use crate::protocol::member::Member;
+use crate::protocol::regency_change::long_waits::{LongWaits, Waiter};
 use crate::protocol::regency_change::pacemaker::Pacemaker;
 use crate::protocol::regency_change::waiting_requests::WaitingRequests;
 use crate::protocol::round_trips::{ROUND_TRIPS, RecentRoundTrips};
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, Time};
+use crate::types::{Decree, NodeId, Time, earlier};
 
 /// A request may wait for this many syncs, round trips and executions.
 const STEPS: u32 = 4;
 /// The longest such step that counts, in intervals. A journal that takes twice as long hangs.
 const STEP_INTERVALS_MAX: u32 = 2;
 const SLOW_INTERVALS: u32 = 8;
-/// The timer allows for a body of at most this length. A leader on slow links keeps its batches much shorter,
-/// and each byte delays the replacement of a dead one.
-const TIMER_BYTES_MAX: usize = 512 << 10;
+/// What the slowest links decide in an interval. A leader that decides as much is busy. Bytes.
+const BUSY_BYTES: u64 = 32 << 10;
+/// A leader counts as busy for at most this many intervals after a decree.
+const BUSY_INTERVALS_MAX: u32 = 8;
+/// The time that bodies took counts for one to two times this many intervals.
+const SENDING_INTERVALS: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct TurnAround {
-    pub probe: LinkProbe,
+    long_waits: LongWaits,
+    /// When to look for long waits again.
+    looks_at: Option<Time>,
+    /// The bytes that this node has learned, and how many of them since the last progress.
+    learned_bytes: u64,
+    unacknowledged_bytes: u64,
+    busy_until: Time,
+    /// The longest that the timer has run for bodies, since this time and in the span before.
+    sending: (Time, [Duration; 2]),
     /// Since when the leader answers pings late.
     slow_since: Option<Time>,
     /// Since when a late retry waits, and what n_l − f learners had acknowledged when it became late.
     late: Option<(Time, Decree)>,
     /// When a retry will have waited too long.
-    pub due: Option<Time>,
+    due: Option<Time>,
 }
 
 /// What a proposer knows without asking the leader.
 #[derive(Clone, Copy)]
 pub(super) struct Measured {
+    pub leader: NodeId,
     pub trips: RecentRoundTrips,
-    /// One sync and one slow execution.
-    pub work: Duration,
     /// None if it has no state.
     pub executed: Option<Decree>,
     /// What n_l − f learners acknowledged.
     pub common: Decree,
 }
 
-/// What slow steps, and the time for `sending`, add to a time-out. Half of T0 is meant for them, so this
-/// is zero in a healthy cluster.
-fn allowance(step: Duration, sending: Duration, t0: Duration, interval: Duration) -> Duration {
-    (step.min(interval * STEP_INTERVALS_MAX) * STEPS + sending).saturating_sub(t0 / 2)
+/// What slow steps add to a time-out. Half of T0 is meant for them, so this is zero in a healthy cluster.
+/// It has a bound, because the timer must also find a leader that has died.
+fn allowance(step: Duration, t0: Duration, interval: Duration) -> Duration {
+    (step.min(interval * STEP_INTERVALS_MAX) * STEPS).saturating_sub(t0 / 2)
+}
+
+/// How long the slowest links need for this many bytes, up to a bound.
+fn time_for(bytes: u64, member: &Member) -> Duration {
+    let bytes = bytes.min(BUSY_BYTES * u64::from(BUSY_INTERVALS_MAX));
+    let nanos = member.interval().as_nanos() * u128::from(bytes) / u128::from(BUSY_BYTES);
+    Duration::from_nanos_u128(nanos)
 }
 
 impl TurnAround {
-    /// Forgets the leader. The results of probes stay, because they describe this node.
+    /// Forgets what is about to become late.
     pub fn restart(&mut self) {
-        self.probe.stop();
-        (self.slow_since, self.late, self.due) = (None, None, None);
+        self.looks_at = None;
+        self.slow_since = None;
+        self.late = None;
+        self.due = None;
     }
 
-    /// Measures this node's links while retries or the leader's pings are late.
-    pub fn probe_links(
+    pub fn on_replaced(&mut self, leader: NodeId, turn: &Turn<'_>) {
+        self.long_waits.on_replaced(leader, turn.now, turn.member);
+    }
+
+    pub fn deadline(&self) -> Option<Time> {
+        earlier(self.due, self.looks_at)
+    }
+
+    /// This node has learned this many bytes in all.
+    pub fn on_learned(&mut self, total_bytes: u64, turn: &Turn<'_>) {
+        let bytes = total_bytes - std::mem::replace(&mut self.learned_bytes, total_bytes);
+        if bytes > 0 {
+            let (now, member) = (turn.now, turn.member);
+            let busy_until = self.busy_until.max(now) + time_for(bytes, member);
+            self.busy_until = busy_until.min(now + member.interval() * BUSY_INTERVALS_MAX);
+            self.unacknowledged_bytes += bytes;
+            self.long_waits.on_decided(bytes, now, member);
+        }
+    }
+
+    /// The timer had run for `waited` when n_l − f learners acknowledged more.
+    pub fn on_progress(&mut self, waited: Duration, member: &Member) {
+        let bytes = std::mem::take(&mut self.unacknowledged_bytes);
+        // A proposer that is no learner does not know the lengths.
+        let bytes = if member.roles.learner {
+            bytes
+        } else {
+            u64::MAX
+        };
+        let (_, [longest, _]) = &mut self.sending;
+        *longest = waited.min(time_for(bytes, member)).max(*longest);
+    }
+
+    /// The allowance for this node's own `step`, and for the time that bodies have lately taken.
+    pub fn allowance(&mut self, step: Duration, turn: &Turn<'_>) -> Duration {
+        let (now, member) = (turn.now, turn.member);
+        let (since, [newer, older]) = self.sending;
+        if now.since(since) >= member.interval() * SENDING_INTERVALS {
+            self.sending = (now, [Duration::ZERO, newer]);
+        }
+        allowance(step + newer.max(older), member.t0(), member.interval())
+    }
+
+    /// Notes what has waited for more than T0. Returns whether that happens too often.
+    pub fn waits_stay_long(
         &mut self,
         waiting: &WaitingRequests,
-        pacemaker: &Pacemaker,
         own: Measured,
-        turn: &mut Turn<'_>,
-    ) {
-        let (now, t0) = (turn.now, turn.member.t0());
+        turn: &Turn<'_>,
+    ) -> bool {
+        let (now, member) = (turn.now, turn.member);
+        let t0 = member.t0();
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
-        // The timer suffices for a leader that orders nothing, and probes would delay its successor.
-        let is_passed = |(since, _)| now.since(since) > pacemaker.waited(now).max(t0 / 4);
-        if oldest.is_some_and(is_passed) || own.trips.leader >= Some(pacemaker.timeout()) {
-            self.probe.want(turn);
+        let ping = late_ping(own.trips, t0);
+        if ping.is_none() && oldest.is_none_or(|since| now.since(since) < t0) {
+            self.looks_at = oldest.map(|since| since + t0);
+            return false;
         }
-        if pacemaker.waited(now) >= pacemaker.timeout() {
-            self.probe.verify(turn);
+        if self.looks_at.is_some_and(|at| now < at) {
+            return false;
         }
-        self.probe
-            .measure(own.trips.quorum.unwrap_or_default(), turn);
-    }
-
-    /// The allowance of the timer. It has a bound, because the timer must also find a leader that has died.
-    pub fn timer_allowance(&self, step: Duration, turn: &Turn<'_>) -> Duration {
-        let body = turn.member.configuration.limits().body_bytes_max as usize;
-        let sending = self
-            .probe
-            .time_for(body.min(TIMER_BYTES_MAX), turn.now, turn.member)
-            .unwrap_or_default();
-        allowance(
-            step + sending / STEPS,
-            Duration::ZERO,
-            turn.member.t0(),
-            turn.member.interval(),
-        )
+        let mut next = now + t0 / 4;
+        let mut waits = Vec::from_iter(ping.map(|took| (Waiter::Pings, took)));
+        for (client, since) in waiting.told_since().filter(|_| own.executed.is_some()) {
+            if now.since(since) >= t0 {
+                waits.push((Waiter::Client(client), now.since(since)));
+            } else {
+                next = next.min(since + t0);
+            }
+        }
+        self.looks_at = Some(next);
+        let mut is_too_often = false;
+        for wait in waits {
+            is_too_often |= self.long_waits.is_too_often(wait, own.leader, now, member);
+        }
+        is_too_often
     }
 
     /// As leader: whether retries must go first.
@@ -101,7 +162,7 @@ impl TurnAround {
         self.has_come(due, turn.now)
     }
 
-    /// As another proposer: whether the leader is too slow.
+    /// As another proposer: whether a leader that is not busy is too slow.
     pub fn is_slow(
         &mut self,
         waiting: &WaitingRequests,
@@ -109,21 +170,14 @@ impl TurnAround {
         own: Measured,
         turn: &Turn<'_>,
     ) -> bool {
-        let (now, member, timeout) = (turn.now, turn.member, pacemaker.timeout());
-        let (t0, interval) = (member.t0(), member.interval());
-        let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
-        let round_trip = own.trips.quorum.unwrap_or_default();
-        let body = member.configuration.limits().body_bytes_max as usize;
-        let bytes = body + oldest.map_or(0, |(_, backlog)| backlog);
-        let Some(sending) = self.probe.time_for(bytes, now, member) else {
-            (self.due, self.slow_since) = (None, None);
-            return false;
-        };
-        // The leader knows when pings leave, and could fill the links just then.
-        let step = own.work + round_trip.min(self.probe.newest().unwrap_or_default());
-        let limit = timeout + allowance(step, sending, t0, interval);
-        let since = oldest.map(|(since, _)| since);
-        let is_late = self.has_come(since.map(|since| since + limit), now);
+        let (now, interval) = (turn.now, turn.member.interval());
+        let limit = pacemaker.timeout() + pacemaker.allowance();
+        if now < self.busy_until {
+            self.slow_since = None;
+        }
+        let since = waiting.oldest_told().filter(|_| own.executed.is_some());
+        let due = since.map(|since| self.busy_until.max(since + limit));
+        let is_late = self.has_come(due, now);
         self.late = since.filter(|_| is_late).map(|since| {
             let known = self.late.filter(|late| late.0 == since);
             known.unwrap_or((since, own.common))
@@ -144,15 +198,17 @@ impl TurnAround {
         (timeout, interval): (Duration, Duration),
         now: Time,
     ) -> bool {
-        let limit = trips.quorum.map(|quorum| timeout.max(quorum * ROUND_TRIPS));
-        let is_late = trips
-            .leader
-            .zip(limit)
-            .is_some_and(|(took, limit)| took >= limit);
+        let is_late = late_ping(trips, timeout).is_some();
         self.slow_since = is_late.then(|| self.slow_since.unwrap_or(now));
         let has_lasted = |since: &mut Time| now.since(*since) >= interval * SLOW_INTERVALS;
         self.slow_since.take_if(has_lasted).is_some()
     }
+}
+
+/// The round trip to the leader, if it is `least` or longer, and far longer than that to the others.
+fn late_ping(trips: RecentRoundTrips, least: Duration) -> Option<Duration> {
+    let limit = least.max(trips.quorum? * ROUND_TRIPS);
+    trips.leader.filter(|took| *took >= limit)
 }
 
 #[cfg(test)]
@@ -163,8 +219,7 @@ mod tests {
 
     #[test]
     fn only_slow_steps_add_to_a_time_out_and_only_up_to_a_bound() {
-        let added =
-            [2, 31, 300, 60_000].map(|ms| allowance(MS * ms, Duration::ZERO, MS * 250, MS * 500));
+        let added = [2, 31, 300, 60_000].map(|ms| allowance(MS * ms, MS * 250, MS * 500));
         assert_eq!(added, [0, 0, 1075, 3875].map(|ms| MS * ms));
     }
 

@@ -76,7 +76,7 @@ impl Today<'_, '_> {
         &mut self,
         situation: &'static str,
         event: impl FnOnce(&mut Self) -> Verdict<T>,
-    ) -> Verdict<(T, bool)> {
+    ) -> Verdict<T> {
         self.judge_leaders()?;
         let before = self.leaders.take();
         let result = event(self)?;
@@ -84,7 +84,7 @@ impl Today<'_, '_> {
         self.leaders = Some(Leaders::of(self.world));
         let has_changed = self.leaders != before;
         self.world.reached.note_times(situation, has_changed.into());
-        Ok((result, has_changed))
+        Ok(result)
     }
 
     /// An event is over once all calls of its time have answers, and one leader has served for a second.
@@ -105,29 +105,28 @@ impl Today<'_, '_> {
         self.unfair("the cluster does not settle after an event".to_owned())
     }
 
-    /// None if the leader has changed meanwhile, or the importer has retransmitted. On narrow links
-    /// such copies vary the time of a burst by more than a half, also without any neighbour.
+    /// None if the importer has retransmitted. On narrow links such copies vary the time of a burst by more
+    /// than a half, also without any neighbour.
     pub(super) fn time_burst(&mut self) -> Verdict<Option<TimedBurst>> {
-        let (timed, has_changed) = self.with_any_leader("burst changed the leader", |today| {
-            let (world, burst) = (&mut *today.world, today.plan.burst);
-            let (began, ordered) = (world.now, world.traffic.ordered_bytes());
-            let retransmitted = world.clients[IMPORTER].retransmitted_bundles();
-            let bulk = world.clients[IMPORTER].scheduled.bulk.as_mut();
-            let bulk = bulk.expect("the importer has a producer");
-            bulk.push(burst.operations, burst.operation_bytes, began);
-            world.schedule_turn(IMPORTER, began);
-            today.await_that("the burst is appended", |world| world.bulk().unsettled == 0)?;
-            let world = &mut *today.world;
-            if world.clients[IMPORTER].retransmitted_bundles() > retransmitted {
-                world.reached.note("burst with retransmissions");
-                return Ok(None);
-            }
-            Ok(Some(TimedBurst {
-                took: world.now.since(began),
-                ordered_bytes: world.traffic.ordered_bytes() - ordered,
-            }))
-        })?;
-        Ok(timed.filter(|_| !has_changed))
+        let (world, burst) = (&mut *self.world, self.plan.burst);
+        let (began, ordered) = (world.now, world.traffic.ordered_bytes());
+        let retransmitted = world.clients[IMPORTER].retransmitted_bundles();
+        let bulk = world.clients[IMPORTER].scheduled.bulk.as_mut();
+        let bulk = bulk.expect("the importer has a producer");
+        bulk.push(burst.operations, burst.operation_bytes, began);
+        world.schedule_turn(IMPORTER, began);
+        self.await_that("the burst is appended", |world| world.bulk().unsettled == 0)?;
+        let world = &mut *self.world;
+        let has_retransmitted = world.clients[IMPORTER].retransmitted_bundles() > retransmitted;
+        world
+            .reached
+            .note_times("burst with retransmissions", has_retransmitted.into());
+        let timed = TimedBurst {
+            took: world.now.since(began),
+            ordered_bytes: world.traffic.ordered_bytes() - ordered,
+        };
+        self.await_service()?;
+        Ok((!has_retransmitted).then_some(timed))
     }
 
     /// The importer rests before it, so that only the other clients differ from its burst alone.
@@ -198,7 +197,6 @@ impl Today<'_, '_> {
             today.judge_return(node, had.min(today.world.delivered_by(node)))
         };
         self.with_any_leader("restart changed the leader", event)
-            .map(drop)
     }
 
     fn cut_clients_off(&mut self, node: Option<NodeId>) {
@@ -220,7 +218,6 @@ impl Today<'_, '_> {
             today.pass_until(WAIT_MAX, is_repaired).map(drop)
         };
         self.with_any_leader("replacement changed the leader", event)
-            .map(drop)
     }
 
     /// Appends may wait meanwhile, but none may fail, and all must go on afterwards.
@@ -257,6 +254,5 @@ impl Today<'_, '_> {
             Ok(())
         };
         self.with_any_leader("full disks changed the leader", event)
-            .map(drop)
     }
 }

@@ -62,8 +62,6 @@ struct TrackedRequest {
     relayers: NodeSet,
     /// What f+1 learners had acknowledged when f+1 proposers had relayed it.
     relayed_at: Option<Decree>,
-    /// The bytes of all kept bundles when it began to wait. A leader may order them first.
-    backlog: usize,
     /// When this proposer first told a leader of it. Each new leader is told at once.
     told_at: Option<Time>,
     settled_by: NodeSet,
@@ -143,7 +141,6 @@ impl WaitingRequests {
                     since_decree: progress,
                     relayers: NodeSet::EMPTY,
                     relayed_at: None,
-                    backlog: self.bytes + bundle.len(),
                     told_at: None,
                     settled_by: NodeSet::EMPTY,
                     has_grace: false,
@@ -336,7 +333,6 @@ impl WaitingRequests {
         for waiting in self.clients.values_mut() {
             for tracked in waiting.requests.values_mut() {
                 (tracked.since, tracked.since_decree) = (now, progress);
-                tracked.backlog = self.bytes;
                 tracked.relayed_at = tracked.relayed_at.map(|_| progress);
             }
         }
@@ -380,10 +376,20 @@ impl WaitingRequests {
         }
     }
 
-    /// Since when the leader has known of the oldest request, and the bytes of retries that may go first.
-    pub(crate) fn oldest_told(&self) -> Option<(Time, usize)> {
-        let told = self.oldest().told;
-        told.map(|(since, backlog)| (since, backlog.max(self.bytes)))
+    /// Since when the leader has known of the oldest request.
+    pub(crate) fn oldest_told(&self) -> Option<Time> {
+        self.oldest().told
+    }
+
+    /// The same for each client.
+    pub(crate) fn told_since(&self) -> impl Iterator<Item = (ClientId, Time)> {
+        self.clients.iter().filter_map(|(client, waiting)| {
+            let requests = waiting.requests.values();
+            Some((
+                *client,
+                requests.filter_map(TrackedRequest::told_since).min()?,
+            ))
+        })
     }
 
     /// The kept bundles, beginning with those of the client that has waited longest.
@@ -455,6 +461,12 @@ impl WaitingRequests {
         if waiting.requests.is_empty() {
             self.clients.remove(&client);
         }
+    }
+}
+
+impl TrackedRequest {
+    fn told_since(&self) -> Option<Time> {
+        self.told_at.map(|at| at.max(self.since))
     }
 }
 

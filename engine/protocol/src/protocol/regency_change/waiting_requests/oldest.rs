@@ -20,8 +20,8 @@ pub(super) struct Oldest {
     busy: Option<Time>,
     /// A request counts here W decrees after f+1 proposers relayed it.
     pub ignored: Option<Time>,
-    /// A request counts here, with its backlog, once this proposer has told the leader.
-    pub told: Option<(Time, usize)>,
+    /// A request counts here once this proposer has told the leader.
+    pub told: Option<Time>,
 }
 
 impl Oldest {
@@ -47,8 +47,7 @@ impl Oldest {
                 let is_ignored = progress.since(relayed_at) >= window;
                 oldest.ignored = earlier(oldest.ignored, is_ignored.then_some(one.since));
             }
-            let told = one.told_at.map(|at| (at.max(one.since), one.backlog));
-            oldest.told = oldest.told.into_iter().chain(told).min();
+            oldest.told = earlier(oldest.told, one.told_since());
         }
         oldest
     }

@@ -285,7 +285,7 @@ fn the_turn_around_begins_when_this_proposer_has_told_the_leader() {
     assert_eq!(waiting.oldest_told(), None);
     waiting.on_told(None, Time(4));
     waiting.on_told(Some(&call), Time(5));
-    assert_eq!(waiting.oldest_told(), Some((Time(4), call.len())));
+    assert_eq!(waiting.oldest_told(), Some(Time(4)));
 }
 
 #[test]
