@@ -146,11 +146,14 @@ pub fn backup_after(backup: Backup, previous: &Path) -> Result<Backup, BackupErr
 pub mod salvage {
     pub use crate::node::lifecycle::moved_client::move_client;
     pub use crate::node::lifecycle::salvage::capture::{capture, capture_without_snapshot};
+    pub use crate::node::lifecycle::salvage::hearing::names;
     pub use crate::node::lifecycle::salvage::merged::{OldClients, Salvage};
-    pub use crate::node::lifecycle::salvage::settlement::{Choices, Dispute, Settlement};
+    pub use crate::node::lifecycle::salvage::settlement::{
+        Choices, Dispute, Settlement, Unconfirmed,
+    };
     pub use crate::node::lifecycle::salvage::source::Source;
     pub use crate::node::order::salvaged::StoredOrder;
-    pub use twostep_protocol::__private::salvageable;
+    pub use twostep_protocol::__private::{Claim, Testimony, salvageable};
 }
 
 /// What a learner says of its order. None if it is silent, or runs a release before 0.3.0.

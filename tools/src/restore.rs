@@ -7,7 +7,9 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use twostep_engine::__private::salvage::{Choices, Dispute, OldClients, Salvage, Source};
+use twostep_engine::__private::salvage::{
+    Choices, Dispute, OldClients, Salvage, Source, Unconfirmed, names,
+};
 use twostep_engine::__private::{Heritage, Rule, create_at};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::node::backup::BACKUP_FOLDER;
@@ -55,8 +57,8 @@ pub struct RestoreFlags {
     /// Omit everything after the snapshot. Use it if the new nodes run a release before 0.4.0
     #[arg(long, requires = "backup", conflicts_with_all = ["choose", "trust_votes"])]
     snapshot_only: bool,
-    /// Treat votes as decided even with backups of fewer than f+1 nodes. The restored order may
-    /// then differ from what the old cluster decided
+    /// Treat votes as decided even with backups of fewer than f+1 nodes, and take decrees that the
+    /// restore cannot check. The restored order may then differ from what the old cluster decided
     #[arg(long, requires = "backup")]
     trust_votes: bool,
     /// Resolve a decree whose votes conflict. `DECREE=NODE` takes that node's vote, and
@@ -188,6 +190,12 @@ impl RestoreFlags {
             losses.push(format!(
                 "DECREES {first} TO {last} ARE LOST, and any later ones: they were decided, but the backups lack some of them."
             ));
+            if !salvage.tail.known_from.is_empty() && salvage.sources.len() > 1 {
+                let names = names(&salvage.tail.known_from);
+                losses.push(format!(
+                    "No certificate proves that, only the word of {names}. If you distrust such a backup, leave it out."
+                ));
+            }
         }
         // Earlier releases restored their backups with gaps, and asked for no flag.
         let is_old = salvage.sources.iter().all(|source| !source.has_manifest);
@@ -213,6 +221,13 @@ impl RestoreFlags {
         print_notice!("The new cluster has the state after decree {end}.");
         if let voted @ 1.. = tail.voted() {
             print_notice!("Votes have settled {voted} of its decrees.");
+        }
+        for Unconfirmed { decrees, backups } in &tail.unconfirmed {
+            let (first, last) = (decrees.start, decrees.end - 1);
+            print_notice!(
+                "Decrees {first} to {last} rest on the word of {} alone.",
+                names(backups)
+            );
         }
         if witnesses < needed {
             print_notice!(
@@ -293,16 +308,23 @@ impl RestoreFlags {
     }
 }
 
-fn dispute_in_words(Dispute { decree, votes }: &Dispute) -> String {
+fn dispute_in_words(
+    Dispute {
+        decree,
+        votes,
+        backups,
+    }: &Dispute,
+) -> String {
     let mut text = format!(
-        "the votes cannot settle decree {decree}: its leader lied, and any one of these values may have been acknowledged. Add the backup of another survivor, but none from before the disaster. Or ask your producers and consumers, and choose:"
+        "the votes cannot settle decree {decree}: its leader or a backup lied, and any one of these values may have been acknowledged. Add the backup of another survivor, but none from before the disaster. Or ask your producers and consumers, and choose:"
     );
     for (node, batch) in votes {
         let requests = || batch.bundles().flat_map(|bundle| bundle.requests());
         let (count, time) = (requests().count(), batch.time().0);
         let _ = write!(
             text,
-            "\n  --choose {decree}={node}    {count} requests, at {time} ns"
+            "\n  --choose {decree}={node}    {count} requests, at {time} ns, in {}",
+            backups[node].display()
         );
         for (index, request) in requests().enumerate().take(SHOWN_REQUESTS) {
             let hidden = request.operation.len().saturating_sub(SHOWN_BYTES);

@@ -5,9 +5,9 @@
 use std::collections::HashSet;
 use std::hash::Hash;
 
-use twostep_engine::__private::salvage::salvageable;
+use twostep_engine::__private::salvage::{Claim, Testimony, salvageable};
 use twostep_engine::quorum::{Quorums, Reported};
-use twostep_engine::types::Value;
+use twostep_engine::types::{Digest, NodeId, Regency, Value};
 use twostep_sim::rules::RIGHT;
 use twostep_sim::testing::{crash, fab, lean};
 
@@ -20,6 +20,7 @@ use super::learners::Voter;
 use super::properties::DecreeModel;
 
 type SalvageRule = fn(&Quorums, usize, &[Reported]) -> Vec<Value>;
+type CandidateRule = fn(&Testimony, &Quorums, Value, &dyn Fn(Regency) -> NodeId) -> bool;
 
 /// What some survivors hold, and what clients may have been told.
 #[derive(PartialEq, Eq, Hash)]
@@ -97,6 +98,60 @@ impl Disasters {
             .any(|(_, values)| values.len() > 1)
     }
 
+    /// Whether `is_candidate` ever rules an acknowledged value out, if one liar joins the correct survivors to n − f
+    /// or more. `lies` says of each regency whether that liar leads it.
+    fn is_deceived(&self, lies: &[bool], is_candidate: CandidateRule) -> bool {
+        let (liar, absent) = (NodeId(20), NodeId(21));
+        let leader = |regency: Regency| match lies.get(usize::try_from(regency.0).unwrap()) {
+            Some(false) => absent,
+            _ => liar,
+        };
+        let enough = self.all.iter();
+        let mut enough = enough.filter(|it| it.votes.len() + 1 >= self.quorums.report);
+        enough.any(|disaster| {
+            let Some(told) = disaster.acknowledged.map(|it| Value(Digest(it))) else {
+                return false;
+            };
+            let survivors = (0..).map(NodeId).zip(&disaster.votes);
+            let truth = Vec::from_iter(survivors.clone().filter_map(|(node, vote)| {
+                let Reported { psn, value } = vote.as_ref()?.reported();
+                Some(Claim {
+                    node: Some(node),
+                    value,
+                    regency: Some(psn),
+                })
+            }));
+            let values = truth
+                .iter()
+                .map(|it| it.value)
+                .chain([told, Value(Digest([9; 32]))]);
+            let regencies = (0..=lies.len() as u64)
+                .map(|it| Some(Regency(it)))
+                .chain([None]);
+            let invented = values
+                .flat_map(|value| regencies.clone().map(move |regency| Some((value, regency))));
+            // A liar that poses as another node cannot sign.
+            let poses = [(liar, true), (absent, false), (NodeId(0), false)];
+            let mut all = invented
+                .chain([None])
+                .flat_map(|lie| poses.map(|pose| (lie, pose)));
+            all.any(|(lie, (node, are_identified))| {
+                let lie = lie.map(|(value, regency)| Claim {
+                    node: Some(node),
+                    value,
+                    regency,
+                });
+                let testimony = Testimony {
+                    claims: truth.iter().copied().chain(lie).collect(),
+                    witnesses: survivors.clone().map(|it| it.0).chain([node]).collect(),
+                    are_identified,
+                    plan: None,
+                };
+                !is_candidate(&testimony, &self.quorums, told, &leader)
+            })
+        })
+    }
+
     /// Returns whether f+1 survivors may need the operator.
     fn check(&self) -> bool {
         let f = self.quorums.f;
@@ -153,6 +208,33 @@ fn mode_lean_needs_a_choice_only_after_a_lying_leader(form: Form) {
     assert!(Disasters::of(lean(2), &LeanDecree::new(lean(2), &leaders)).check());
 }
 
+fn a_lying_backup_hides_no_acknowledged_value(form: Form) {
+    let audit: CandidateRule =
+        |testimony, quorums, value, leader| testimony.may_be_acknowledged(quorums, value, leader);
+    let believing: CandidateRule = |testimony, quorums, value, _| {
+        let votes = testimony.claims.iter().filter_map(|it| {
+            let (psn, value) = (it.regency?, it.value);
+            Some(Reported { psn, value })
+        });
+        salvageable(quorums, testimony.witnesses.len(), &Vec::from_iter(votes)).contains(&value)
+    };
+    let mut all = vec![(
+        classic(fab(1), regencies(form)),
+        vec![true; regencies(form).into()],
+    )];
+    for leaders in orders(regencies(form).into()) {
+        let lies = Vec::from_iter(leaders.iter().map(|it| *it == Leader::Lying));
+        all.push((
+            Disasters::of(lean(1), &LeanDecree::new(lean(1), &leaders)),
+            lies,
+        ));
+    }
+    for (disasters, lies) in all {
+        assert!(!disasters.is_deceived(&lies, audit), "{lies:?}");
+        assert!(disasters.is_deceived(&lies, believing), "{lies:?}");
+    }
+}
+
 #[test]
 fn simpler_rules_lose_acknowledged_values() {
     let oldest: SalvageRule =
@@ -175,6 +257,7 @@ fn simpler_rules_lose_acknowledged_values() {
 }
 
 test_both_forms!(
+    a_lying_backup_hides_no_acknowledged_value,
     mode_crash_settles_each_decree,
     mode_fab_loses_nothing_and_may_need_a_choice,
     mode_lean_needs_a_choice_only_after_a_lying_leader,

@@ -3,6 +3,8 @@
 //! A backup only reads its node's disk, and the new cluster has a machine of its own. So the disaster
 //! is a branch of the run: the world continues as if it had not happened.
 
+mod forgery;
+mod lying;
 mod producer;
 mod site;
 
@@ -44,6 +46,8 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 pub(super) struct Disaster {
     random: Random,
+    /// Draws the false backup.
+    lies: Random,
     /// It comes right after this many calls have their answers.
     at: u64,
     /// For how many more answers it waits for one of which the survivors have only votes.
@@ -66,6 +70,7 @@ impl Disaster {
             patience: *random.pick(&[0, 50]),
             epoch: *random.pick(&[None, Some(1), Some(2)]),
             random,
+            lies: Random::fork(seed, "lying backup"),
         })
     }
 }
@@ -94,6 +99,16 @@ impl World<'_> {
             self.disaster = Some(disaster);
             return Ok(());
         };
+        let mut lies = disaster.lies;
+        let sound = self
+            .draw_sound_nodes(&mut lies)
+            .expect("there are survivors");
+        self.salvage_beside_a_liar(&sound, lies).or_else(|why| {
+            found(
+                Property::Durability,
+                format!("the salvage of n − f of {sound:?}: {why}"),
+            )
+        })?;
         self.salvage(&survivors, disaster.random).or_else(|why| {
             found(
                 Property::Durability,
@@ -104,6 +119,16 @@ impl World<'_> {
 
     /// A learner with the state, and acceptors up to f+1. None if too few nodes are correct.
     fn draw_survivors(&self, random: &mut Random) -> Option<Vec<NodeId>> {
+        let cluster = &self.configuration;
+        let mut nodes = self.draw_sound_nodes(random)?;
+        let learner = nodes.remove(0);
+        nodes.retain(|node| cluster.acceptors().contains(*node));
+        let others = cluster.f() + usize::from(!cluster.acceptors().contains(learner));
+        Some([nodes.get(..others)?, &[learner]].concat())
+    }
+
+    /// All correct nodes with sound disks. The first is a learner with the state. None if there is no such learner.
+    fn draw_sound_nodes(&self, random: &mut Random) -> Option<Vec<NodeId>> {
         let cluster = &self.configuration;
         let has_sound_disk = |node: &NodeId| {
             let own = &self.nodes[*node];
@@ -123,14 +148,12 @@ impl World<'_> {
                 && !own.lacks_state
                 && own.epoch == cluster.epoch().0 as usize
         })?);
-        nodes.retain(|node| cluster.acceptors().contains(*node));
-        let others = cluster.f() + usize::from(!cluster.acceptors().contains(learner));
-        Some([nodes.get(..others)?, &[learner]].concat())
+        nodes.insert(0, learner);
+        Some(nodes)
     }
 
-    fn salvage(&mut self, survivors: &[NodeId], mut random: Random) -> Outcome {
-        let site = Computer::new(SimFileSystem::new(Random::new(random.word())), random);
-        let _entered = site.enter();
+    /// Makes their backups on the disk of `site`.
+    fn back_up_all(&self, survivors: &[NodeId], site: &Computer) -> Outcome<Vec<PathBuf>> {
         let backups = Vec::from_iter(
             survivors
                 .iter()
@@ -143,6 +166,13 @@ impl World<'_> {
             }));
             capture(&self.config_of(*node)?, backup, None, drop)?;
         }
+        Ok(backups)
+    }
+
+    fn salvage(&mut self, survivors: &[NodeId], mut random: Random) -> Outcome {
+        let site = Computer::new(SimFileSystem::new(Random::new(random.word())), random);
+        let _entered = site.enter();
+        let backups = self.back_up_all(survivors, &site)?;
         site.disk.crash(DiskFate::TailLost);
         let Some(salvage) = self.settle(&backups, survivors)? else {
             return Ok(());
@@ -187,6 +217,15 @@ impl World<'_> {
                 Err(BackupError::NoSnapshot(_)) if self.were_behind(survivors, Decree::NONE) => {
                     return Ok(None);
                 }
+                // The manual's advice after a lying client or learner has spoilt a signature.
+                Err(why)
+                    if why.to_string().contains("wrong signature")
+                        && !choices.trusts_votes
+                        && self.has_any_liar() =>
+                {
+                    choices.trusts_votes = true;
+                    continue;
+                }
                 // Protocol version 1 promises no order on disk.
                 Ok(it)
                     if self.scenario.version == 1
@@ -215,6 +254,10 @@ impl World<'_> {
                 .disputed
                 .insert(decree.0, right.map(|(node, _)| *node));
         }
+    }
+
+    fn has_any_liar(&self) -> bool {
+        self.had_liars() || !self.scenario.byzantine_clients.is_empty()
     }
 
     /// Makes the folder of one learner. The file of its cluster lists no client.

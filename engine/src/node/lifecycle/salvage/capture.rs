@@ -8,6 +8,7 @@ use rangemap::RangeSet;
 use twostep_net::pool::Pool;
 use twostep_protocol::__private::Rule;
 
+use super::credentials::witness_body;
 use super::tail::{Entry, TailWriter, Vote, Witness};
 use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;
@@ -16,6 +17,7 @@ use crate::disk::overlay::Overlay;
 use crate::journal::damage::Tolerance;
 use crate::journal::record::ReadContext;
 use crate::journal::{Journal, JournalError, JournalLayout};
+use crate::message::EndorsedPlan;
 use crate::message::batch::Batch;
 use crate::message::record::Record;
 use crate::node::lifecycle::backup::{Backup, BackupError, Draft};
@@ -25,6 +27,7 @@ use crate::node::setup::cluster::JOURNAL_FOLDER;
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::Durability;
+use crate::order::write_certificate;
 
 /// Writes a backup with a tail into the new `folder`. It shares files with a `previous` backup, and
 /// tells each tenth of a large state. Returns why journals were not read whole.
@@ -73,6 +76,7 @@ fn write_with_tail(
             out: TailWriter::create(folder)?,
             decided: std::iter::once(0..start + 1).collect(),
             votes: BTreeMap::new(),
+            plan: None,
             warnings: Vec::new(),
         };
         capture.read_all(first_epoch)?;
@@ -103,6 +107,8 @@ struct Capture<'a> {
     decided: RangeSet<u64>,
     /// The votes that are not written yet, because their decree may still turn out to be learned.
     votes: BTreeMap<u64, (Vote, Batch)>,
+    /// Mode `lean`: the newest plan in the last journal.
+    plan: Option<EndorsedPlan>,
     warnings: Vec<String>,
 }
 
@@ -124,12 +130,23 @@ impl Capture<'_> {
                 self.out.add_decided(decree, &found.batch)?;
             }
         }
-        witness.map_or(Ok(()), |it| self.out.add(Entry::Witness(it), &[]))
+        let Some(witness) = witness else {
+            return Ok(());
+        };
+        let (config, plan) = (self.config, self.plan.take());
+        let signer = (
+            &*config.cluster.configuration,
+            config.node,
+            &*config.identity,
+        );
+        self.out
+            .add_witness(witness, |entries| witness_body(signer, entries, plan))
     }
 
     /// Returns None if the node may have cast votes in this epoch that the tail lacks.
     fn read_journal(&mut self, configuration: &Configuration) -> io::Result<Option<Witness>> {
         let warnings = self.warnings.len();
+        self.plan = None;
         let Some(journal) = self.open_journal(configuration) else {
             return Ok(None);
         };
@@ -159,9 +176,10 @@ impl Capture<'_> {
                 }
                 Ok(Record::Low(certificate)) => {
                     low = certificate.decree.0;
-                    checkpoint = Some(certificate.chain.0);
+                    checkpoint = Some(certificate);
                     self.write_votes(low)?;
                 }
+                Ok(Record::Plan(plan)) => self.plan = Some(*plan),
                 Ok(Record::WentBack) => knows_votes = false,
                 Ok(Record::Rejoined { .. }) => knows_votes = true,
                 Ok(_) => {}
@@ -171,9 +189,10 @@ impl Capture<'_> {
                 }
             }
         }
-        if let Some(chain) = checkpoint {
-            self.out
-                .add(Entry::Checkpoint { decree: low, chain }, &[])?;
+        if let Some(certificate) = checkpoint {
+            let chain = certificate.chain.0;
+            let entry = Entry::Checkpoint { decree: low, chain };
+            self.out.add(entry, &write_certificate(&certificate))?;
         }
         let is_whole = knows_votes && self.warnings.len() == warnings;
         Ok(is_whole.then_some(Witness { node, epoch, low }))

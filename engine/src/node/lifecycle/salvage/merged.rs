@@ -8,18 +8,21 @@ use rangemap::RangeSet;
 use twostep_crypto::{Context, digest_unscoped};
 use twostep_protocol::__private::Ancestry;
 
+use super::audit::audit;
+use super::hearing::names;
 use super::settlement::{Choices, Evidence, Settlement, furthest};
 use super::source::Source;
 use super::tail::{Entry, TailWriter};
 use crate::discovery::pages::encode_birth;
+use crate::disk::file_system;
 use crate::execution::kind::MachineKind;
 use crate::execution::null::Null;
 use crate::node::lifecycle::backup::{BackupError, Draft};
 use crate::node::lifecycle::durable::SNAPSHOTS_FOLDER;
 use crate::node::lifecycle::heritage::Heritage;
 use crate::node::lifecycle::testnet::TestnetPlan;
-use crate::node::order::ORDER_FOLDER;
 use crate::node::order::salvaged::{StoredOrder, common_floor};
+use crate::node::order::{ORDER_FOLDER, backed_up};
 use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
@@ -45,8 +48,18 @@ impl Salvage {
     /// Settles the tail of these backups, of which there is at least one.
     ///
     /// # Errors
-    /// If they are of different clusters, contradict each other, or have no state.
+    /// If they are of different clusters, contradict each other, or have no state. Also if a lie in them could forge an
+    /// operation or displace one.
     pub fn settle(sources: Vec<Source>, choices: &Choices) -> Result<Salvage, BackupError> {
+        let mut salvage = Salvage::believe(sources, choices)?;
+        check_one_machine(&salvage.sources)?;
+        let mut evidence = Evidence::of(&salvage.sources);
+        audit(&mut evidence, &mut salvage.tail, choices)?;
+        Ok(salvage)
+    }
+
+    /// The same for backups that need no audit.
+    pub(super) fn believe(sources: Vec<Source>, choices: &Choices) -> Result<Salvage, BackupError> {
         check_one_cluster(&sources)?;
         let mut bases = Vec::from_iter((0..sources.len()).filter(|it| sources[*it].has_state()));
         bases.sort_by_key(|base| Reverse(sources[*base].start().decree));
@@ -106,8 +119,11 @@ impl Salvage {
 
     fn orders(&self) -> Vec<PathBuf> {
         let mut sources = Vec::from_iter(self.sources.iter().filter(|it| it.had_order));
-        // A copy prefers the first one, so those that verify come first.
-        sources.sort_by_key(|source| source.order.is_none());
+        // A copy prefers the first one. A backup with a gap verifies, whatever it has before that gap.
+        sources.sort_by_key(|source| {
+            let has_gaps = source.order.as_ref().map(|it| !it.gaps.is_empty());
+            (!source.has_proved_order(), has_gaps.is_none(), has_gaps)
+        });
         sources
             .iter()
             .map(|it| it.folder.join(ORDER_FOLDER))
@@ -137,6 +153,8 @@ impl Salvage {
     /// Lets the cluster of `plan` begin with this state.
     pub fn begin(&self, plan: &mut TestnetPlan, clients: OldClients) {
         plan.begin_after(self.cluster(), self.root(clients));
+        // No certificate covers this setting, so one backup must not switch it off.
+        plan.carrier.encryption |= self.sources.iter().any(|it| it.newest().carrier.encryption);
     }
 
     /// That of a new cluster of this version.
@@ -228,6 +246,33 @@ impl Salvage {
                 out.add_decided(decree, &evidence.batch(decree, *pick)?)?;
             }
             out.finish()
+        })?;
+        self.verify_order(folder)
+            .inspect_err(|_| drop(file_system::remove_folder_all(folder)))
+    }
+
+    /// Decrees that one backup does not prove may follow from the others.
+    fn verify_order(&self, copy: &Path) -> Result<(), BackupError> {
+        let unproved = self
+            .sources
+            .iter()
+            .filter(|it| it.had_order && !it.has_proved_order());
+        let unproved = Vec::from_iter(unproved.map(|it| it.folder.clone()));
+        let (base, order) = (self.base(), copy.join(ORDER_FOLDER));
+        if unproved.is_empty() || self.sources.len() == 1 || !file_system::exists(&order) {
+            return Ok(());
+        }
+        let (epochs, results) = (
+            furthest(&self.sources).epochs(),
+            base.snapshot.map(|it| it.results),
+        );
+        backed_up::verify(&order, &epochs, base.start(), results).map(drop).map_err(|why| {
+            let names = names(&unproved);
+            let what = format!(
+                "the merged order does not verify: {why}. Certificates cover only a part of the order in {names}; leave out \
+                 the backup that you distrust"
+            );
+            FileError::whole(copy, what).into()
         })
     }
 }
@@ -243,6 +288,20 @@ fn check_one_cluster(sources: &[Source]) -> Result<(), FileError> {
         }
     }
     Ok(())
+}
+
+fn check_one_machine(sources: &[Source]) -> Result<(), FileError> {
+    let mut kinds = sources
+        .iter()
+        .filter_map(|it| Some((it, it.record?.profile().state_machine)));
+    let Some((first, kind)) = kinds.next() else {
+        return Ok(());
+    };
+    kinds.find(|(_, other)| *other != kind).map_or(Ok(()), |(source, other)| {
+        let first = first.folder.display();
+        let what = format!("this backup names the state machine {other}, and {first} names {kind}; leave out the one that you distrust");
+        Err(FileError::whole(&source.folder, what))
+    })
 }
 
 fn held_by(sources: &[Source]) -> RangeSet<u64> {

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use twostep_net::pool::Body;
-use twostep_protocol::__private::salvageable;
+use twostep_protocol::__private::{AuthenticatorBound, Claim, salvageable};
 
+use super::hearing::{Hearing, names};
 use super::source::Source;
 use super::tail::Located;
 use crate::configuration::{Configuration, Origin};
@@ -24,7 +27,7 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Value};
 pub struct Choices {
     /// The node whose vote counts for a disputed decree. With None the order ends before it.
     pub disputed: BTreeMap<u64, Option<NodeId>>,
-    /// Whether votes count although fewer than f+1 acceptors have survived.
+    /// Whether votes count although fewer than f+1 acceptors have survived, and decrees although nobody can check them.
     pub trusts_votes: bool,
 }
 
@@ -34,6 +37,15 @@ pub struct Dispute {
     pub decree: u64,
     /// Each value, by one of its voters.
     pub votes: BTreeMap<NodeId, Batch>,
+    /// The backup of each of these voters.
+    pub backups: BTreeMap<NodeId, PathBuf>,
+}
+
+/// Restored decrees for which at most f nodes vouch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    pub decrees: Range<u64>,
+    pub backups: Vec<PathBuf>,
 }
 
 /// The decrees that follow one snapshot.
@@ -43,6 +55,9 @@ pub struct Settlement {
     pub end: Origin,
     /// The backups prove that all decrees up to this one were decided. It may lie beyond the end.
     pub known: u64,
+    /// The backups that say so, unless a certificate does.
+    pub known_from: Vec<PathBuf>,
+    pub unconfirmed: Vec<Unconfirmed>,
     /// How many more decrees there would be with [`Choices::trusts_votes`].
     pub untrusted: u64,
     /// The dispute that ends the order, for want of a choice.
@@ -63,11 +78,11 @@ impl Settlement {
 /// The value of a decree, and the place of its body.
 #[derive(Clone, Copy)]
 pub(super) struct Pick {
-    value: Value,
-    source: usize,
+    pub value: Value,
+    pub source: usize,
     /// In the tail. None if the body is in the order.
     offset: Option<u64>,
-    is_vote: bool,
+    pub is_vote: bool,
 }
 
 impl Pick {
@@ -83,7 +98,7 @@ impl Pick {
 
 /// Reads the backups of one cluster together.
 pub(super) struct Evidence<'a> {
-    sources: &'a [Source],
+    pub sources: &'a [Source],
     epochs: Vec<Arc<Configuration>>,
     /// By source, once they are needed.
     orders: BTreeMap<usize, StoredOrder>,
@@ -95,8 +110,8 @@ pub(super) fn furthest(sources: &[Source]) -> &Source {
     furthest.expect("a restore has a backup")
 }
 
-impl Evidence<'_> {
-    pub fn of(sources: &[Source]) -> Evidence<'_> {
+impl<'a> Evidence<'a> {
+    pub fn of(sources: &'a [Source]) -> Evidence<'a> {
         Evidence {
             sources,
             epochs: furthest(sources).epochs(),
@@ -105,21 +120,24 @@ impl Evidence<'_> {
     }
 
     pub fn settle(&mut self, start: Origin, choices: &Choices) -> io::Result<Settlement> {
-        let (certified, newest) = (self.certified(), &self.epochs[self.epochs.len() - 1]);
+        let (certified, newest) = (self.certified(), self.newest_epoch());
         let last_certified = certified.keys().next_back().copied().unwrap_or(0);
         let learned = self
             .sources
             .iter()
             .filter_map(|it| it.tail.decided.keys().next_back());
+        let known = learned.copied().fold(last_certified, u64::max);
         let mut found = Settlement {
             picks: Vec::new(),
             start,
             end: start,
-            known: learned.copied().fold(last_certified, u64::max),
+            known,
+            known_from: self.claiming(known),
+            unconfirmed: Vec::new(),
             untrusted: 0,
             dispute: None,
             chosen: Vec::new(),
-            witnesses: self.witnesses(newest, u64::MAX),
+            witnesses: self.witnesses(newest, u64::MAX).len(),
         };
         let votes_count = found.witnesses > newest.f() || choices.trusts_votes;
         // Up to here the order does not depend on the rule for votes.
@@ -136,9 +154,7 @@ impl Evidence<'_> {
             let is_learned = !pick.is_vote && proved.decree == found.end.decree;
             if expected.is_some_and(|expected| *expected != chain) {
                 if is_learned {
-                    return Err(io::Error::other(format!(
-                        "the decrees up to {decree} contradict a checkpoint, so one of the nodes was faulty"
-                    )));
+                    return Err(self.contradiction(decree.0, &found.picks, pick));
                 }
                 break;
             }
@@ -160,25 +176,63 @@ impl Evidence<'_> {
         Ok(found)
     }
 
-    /// The chains of all checkpoints, snapshots and ends of epochs.
+    /// The chains of all checkpoints, snapshots and ends of epochs, also of those that lack their certificates.
     fn certified(&self) -> BTreeMap<u64, Digest> {
+        let claimed = self
+            .sources
+            .iter()
+            .flat_map(|it| it.tail.checkpoints.clone());
+        claimed.chain(self.proved()).collect()
+    }
+
+    /// Those of them that prove themselves.
+    pub fn proved(&self) -> BTreeMap<u64, Digest> {
         let ends = self.epochs.iter().filter_map(|epoch| epoch.origin());
         let origins = ends.chain(self.sources.iter().map(Source::start));
         let checkpoints = self
             .sources
             .iter()
-            .flat_map(|it| it.tail.checkpoints.clone());
+            .flat_map(|it| &it.credentials.checkpoints);
         checkpoints
+            .copied()
             .chain(origins.map(|it| (it.decree.0, it.chain)))
             .collect()
+    }
+
+    /// The backups that name this decree as learned or certified. None if a certificate proves it.
+    fn claiming(&self, decree: u64) -> Vec<PathBuf> {
+        if self.proved().contains_key(&decree) {
+            return Vec::new();
+        }
+        let names = |it: &&Source| {
+            it.tail.decided.contains_key(&decree) || it.tail.checkpoints.contains_key(&decree)
+        };
+        let sources = self.sources.iter().filter(names);
+        sources.map(|it| it.folder.clone()).collect()
+    }
+
+    fn contradiction(&self, decree: u64, before: &[Pick], last: Pick) -> io::Error {
+        let has_pick = |place| before.iter().chain([&last]).any(|it| it.source == place);
+        let sources = self.sources.iter().enumerate();
+        let involved = sources
+            .filter(|(place, it)| has_pick(*place) || it.tail.checkpoints.contains_key(&decree));
+        let names = names(&Vec::from_iter(involved.map(|(_, it)| it.folder.clone())));
+        io::Error::other(format!(
+            "the decrees up to {decree} contradict a checkpoint, so one of the nodes was faulty. They come from {names}; \
+             leave out the backup that you distrust"
+        ))
+    }
+
+    pub fn newest_epoch(&self) -> &Arc<Configuration> {
+        &self.epochs[self.epochs.len() - 1]
     }
 
     pub fn epoch(&self, decree: u64) -> &Arc<Configuration> {
         epoch_of(&self.epochs, Decree(decree)).expect("a tail follows the beginning of its cluster")
     }
 
-    /// How many acceptors of this epoch would show a vote for the decree if they had cast one.
-    fn witnesses(&self, epoch: &Configuration, decree: u64) -> usize {
+    /// The acceptors of this epoch that would show a vote for the decree if they had cast one.
+    fn witnesses(&self, epoch: &Configuration, decree: u64) -> NodeSet {
         let claims = self.sources.iter().filter_map(|source| source.tail.witness);
         let valid = claims.filter(|claim| {
             // A node that has not entered the epoch has not voted there, unless another took its number.
@@ -190,13 +244,72 @@ impl Evidence<'_> {
         });
         let nodes = valid.map(|claim| NodeId(claim.node));
         let acceptors = nodes.filter(|node| epoch.acceptors().contains(*node));
-        acceptors.collect::<NodeSet>().len()
+        acceptors.collect()
+    }
+
+    /// Whether there are n − f backups, so that a correct one has each acknowledged decree although f lie.
+    pub fn has_quorum(&self) -> bool {
+        let newest = self.newest_epoch();
+        newest.model().liars(newest.f()) > 0 && self.sources.len() >= newest.quorums().report
+    }
+
+    pub fn hear(&mut self, decree: u64) -> io::Result<Hearing<'a>> {
+        let epoch = Arc::clone(self.epoch(decree));
+        let witnesses = self.witnesses(&epoch, decree);
+        Hearing::of(self.sources, (epoch, decree), witnesses, |place| {
+            self.claim(place, decree)
+        })
+    }
+
+    /// A vote for the only value that may have been acknowledged, if there is one. No regency outranks it.
+    fn only_candidate(&mut self, decree: u64) -> io::Result<Option<Pick>> {
+        let [value] = self.hear(decree)?.candidates()[..] else {
+            return Ok(None);
+        };
+        let mut sources = self.sources.iter().enumerate();
+        Ok(sources.find_map(|(place, source)| {
+            let (_, located) = source.tail.votes.get(&decree)?;
+            (located.value == value).then(|| Pick {
+                is_vote: true,
+                ..Pick::in_tail(place, *located)
+            })
+        }))
+    }
+
+    /// What one source says of a decree.
+    fn claim(&mut self, place: usize, decree: u64) -> io::Result<Option<Claim>> {
+        let (source, epoch) = (&self.sources[place], self.epoch(decree).epoch().0);
+        let tail = &source.tail;
+        let vote = tail
+            .votes
+            .get(&decree)
+            .filter(|(vote, _)| vote.epoch == epoch);
+        let node = tail
+            .witness
+            .map(|it| it.node)
+            .or(vote.map(|(it, _)| it.node));
+        let (value, regency) = match (tail.decided.get(&decree), vote) {
+            (Some(located), _) => (located.value, None),
+            _ if source.held.contains(&decree) => (self.in_order(place, decree)?.value(), None),
+            (_, Some((vote, located))) => (located.value, Some(Regency(vote.regency))),
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Claim {
+            node: node.map(NodeId),
+            value,
+            regency,
+        }))
     }
 
     /// None if the order ends here.
     fn pick_next(&mut self, found: &mut Settlement, choices: &Choices) -> io::Result<Option<Pick>> {
         let decree = found.end.decree.0 + 1;
         if let Some(pick) = self.decided(decree)? {
+            return Ok(Some(pick));
+        }
+        if self.has_quorum()
+            && let Some(pick) = self.only_candidate(decree)?
+        {
             return Ok(Some(pick));
         }
         let mut contenders = self.contenders(decree);
@@ -209,11 +322,18 @@ impl Evidence<'_> {
             found.chosen.push(decree);
             return Ok(choice.and_then(|node| contenders.remove(&node)));
         }
-        let mut votes = BTreeMap::new();
+        let mut dispute = Dispute {
+            decree,
+            votes: BTreeMap::new(),
+            backups: BTreeMap::new(),
+        };
         for (node, pick) in contenders {
-            votes.insert(node, self.batch(decree, pick)?);
+            dispute.votes.insert(node, self.batch(decree, pick)?);
+            dispute
+                .backups
+                .insert(node, self.sources[pick.source].folder.clone());
         }
-        found.dispute = Some(Dispute { decree, votes });
+        found.dispute = Some(dispute);
         Ok(None)
     }
 
@@ -228,7 +348,7 @@ impl Evidence<'_> {
             };
             let [one, other] = [pick, other].map(|it| sources[it.source].folder.display());
             return Err(io::Error::other(format!(
-                "{one} and {other} differ in decree {decree}, so one of their nodes was faulty"
+                "{one} and {other} differ in decree {decree}, so one of their nodes was faulty; leave out the backup that you distrust"
             )));
         }
         let Some(source) = sources.iter().position(|it| it.held.contains(&decree)) else {
@@ -273,7 +393,8 @@ impl Evidence<'_> {
             }
         }
         let reported = Vec::from_iter(votes.values().map(|(vote, _)| *vote));
-        let mut values = salvageable(epoch.quorums(), self.witnesses(epoch, decree), &reported);
+        let witnesses = self.witnesses(epoch, decree).len();
+        let mut values = salvageable(epoch.quorums(), witnesses, &reported);
         if values.is_empty() {
             // An outdated backup looks like a witness without a vote, so silence must not end the order.
             values = salvageable(epoch.quorums(), 0, &reported);
@@ -300,7 +421,8 @@ impl Evidence<'_> {
             |_, _| Ok::<(), Malformed>(()),
         );
         let batch = batch.ok().filter(|batch| batch.value() == pick.value);
-        batch.ok_or_else(|| corrupt(decree))
+        let batch = batch.map(|batch| AuthenticatorBound::of(epoch).trim(batch));
+        batch.ok_or_else(|| corrupt(decree, &self.sources[pick.source]))
     }
 
     fn in_order(&mut self, source: usize, decree: u64) -> io::Result<Batch> {
@@ -312,11 +434,15 @@ impl Evidence<'_> {
             )?),
         };
         let found = order.decree(decree, &limits)?;
-        found.map(|it| it.batch).ok_or_else(|| corrupt(decree))
+        let batch = found.map(|it| it.batch);
+        batch.ok_or_else(|| corrupt(decree, &self.sources[source]))
     }
 }
 
-fn corrupt(decree: u64) -> io::Error {
-    let what = format!("the body of decree {decree} is corrupt");
+fn corrupt(decree: u64, source: &Source) -> io::Error {
+    let what = format!(
+        "the body of decree {decree} in {} is corrupt",
+        source.folder.display()
+    );
     io::Error::new(io::ErrorKind::InvalidData, what)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rangemap::RangeSet;
 use twostep_protocol::certificates::prove_birth;
 
+use super::credentials::Credentials;
 use super::tail::Tail;
 use crate::configuration::{Configuration, Origin};
 use crate::discovery::pages::decode_birth;
@@ -49,6 +50,7 @@ pub struct Source {
     pub(super) record: Option<MachineRecord>,
     pub(super) has_lost_record: bool,
     pub(super) tail: Tail,
+    pub(super) credentials: Credentials,
 }
 
 impl Source {
@@ -99,6 +101,7 @@ impl Source {
             record: None,
             has_lost_record: false,
             tail: Tail::default(),
+            credentials: Credentials::default(),
         };
         match source.sealed() {
             Ok(sealed) => source.snapshot = Some(sealed.snapshot),
@@ -116,6 +119,7 @@ impl Source {
             source.add_fault(TAIL_FILE, error);
         }
         source.follow_births()?;
+        source.credentials = Credentials::of(&source.tail, &source.epochs());
         Ok(source)
     }
 
@@ -234,6 +238,12 @@ impl Source {
             || Source::open(&folder).is_ok_and(is_intact)
     }
 
+    /// Whether its snapshot's certificate covers its whole order, with the notes.
+    pub(super) fn has_proved_order(&self) -> bool {
+        let order = self.order.as_ref();
+        order.is_some_and(|it| it.linked_from <= it.decrees.start)
+    }
+
     /// The decided decrees that follow its start without a gap.
     pub fn decided(&self) -> Range<u64> {
         let first = self.start().decree.0 + 1;
@@ -269,6 +279,7 @@ impl Source {
     /// Leaves only the snapshot, and the order up to it.
     pub fn drop_tail(&mut self) {
         self.tail = Tail::default();
+        self.credentials = Credentials::default();
         self.clusters.truncate(self.snapshot_epoch + 1);
         self.births.truncate(self.snapshot_epoch);
     }

@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use twostep_crypto::{Context, digest_unscoped};
 
 use crate::disk::file_system::{self, Access};
 use crate::disk::folder::File;
@@ -39,12 +40,12 @@ pub(super) enum Entry {
         decree: u64,
         vote: Vote,
     },
-    /// The newest certified checkpoint that the node knew.
+    /// The newest certified checkpoint that the node knew. Its body is the certificate.
     Checkpoint {
         decree: u64,
         chain: [u8; 32],
     },
-    /// It comes last, so a file that is cut short makes no such claim.
+    /// It comes last, so a file that is cut short makes no such claim. `credentials.rs` has its body.
     Witness(Witness),
 }
 
@@ -79,7 +80,17 @@ pub(super) struct Tail {
     /// The newest vote for each decree.
     pub votes: BTreeMap<u64, (Vote, Located)>,
     pub checkpoints: BTreeMap<u64, Digest>,
+    pub certificates: Vec<Vec<u8>>,
     pub witness: Option<Witness>,
+    pub witness_body: Vec<u8>,
+    /// The digest of all entries, without their bodies.
+    pub entries: [u8; 32],
+}
+
+/// The digest of a tail's entries after one more.
+fn entries_with(before: Digest, entry: &Entry) -> io::Result<Digest> {
+    let bytes = postcard::to_extend(entry, before.0.to_vec()).map_err(io::Error::other)?;
+    Ok(digest_unscoped(Context::State, &bytes))
 }
 
 impl Tail {
@@ -97,6 +108,7 @@ impl Tail {
         let (mut offset, size, mut frame) = (FORMAT.len() as u64, file.size()?, Vec::new());
         while offset < size {
             let (entry, body) = read_entry(file, offset, &mut frame)?;
+            self.entries = entries_with(Digest(self.entries), &entry)?.0;
             let located = |value| Located {
                 value: Value(Digest(value)),
                 offset,
@@ -114,8 +126,12 @@ impl Tail {
                 }
                 Entry::Checkpoint { decree, chain } => {
                     self.checkpoints.insert(decree, Digest(chain));
+                    self.certificates.push(body.to_vec());
                 }
-                Entry::Witness(witness) => self.witness = Some(witness),
+                Entry::Witness(witness) => {
+                    self.witness = Some(witness);
+                    self.witness_body = body.to_vec();
+                }
             }
             offset += (FRAMES.header_bytes() + frame.len()) as u64;
         }
@@ -154,6 +170,7 @@ pub(super) struct TailWriter {
     file: Box<dyn File>,
     written: u64,
     unwritten: Vec<u8>,
+    entries: Digest,
 }
 
 impl TailWriter {
@@ -162,10 +179,12 @@ impl TailWriter {
             file: file_system::open(&folder.join(TAIL_FILE), Access::CreateNew)?,
             written: 0,
             unwritten: FORMAT.to_vec(),
+            entries: Digest::ZERO,
         })
     }
 
     pub fn add(&mut self, entry: Entry, body: &[u8]) -> io::Result<()> {
+        self.entries = entries_with(self.entries, &entry)?;
         let mut frame = postcard::to_stdvec(&entry).map_err(io::Error::other)?;
         frame.extend_from_slice(body);
         self.unwritten.extend_from_slice(&FRAMES.header(0, &frame)?);
@@ -179,6 +198,16 @@ impl TailWriter {
     pub fn add_decided(&mut self, decree: u64, batch: &Batch) -> io::Result<()> {
         let value = batch.value().0.0;
         self.add(Entry::Decided { decree, value }, batch.body())
+    }
+
+    /// `body` gets the digest of all entries, with this one.
+    pub fn add_witness(
+        &mut self,
+        witness: Witness,
+        body: impl FnOnce(Digest) -> Vec<u8>,
+    ) -> io::Result<()> {
+        let entry = Entry::Witness(witness);
+        self.add(entry, &body(entries_with(self.entries, &entry)?))
     }
 
     pub fn finish(mut self) -> io::Result<()> {
