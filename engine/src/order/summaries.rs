@@ -31,6 +31,8 @@ pub(crate) struct Summaries {
     surveys: VecDeque<(u64, usize, Survey)>,
     /// The length of the last row.
     stride: u64,
+    /// As in [`Survey`].
+    pub patient_for: usize,
 }
 
 impl Summaries {
@@ -41,6 +43,7 @@ impl Summaries {
             results,
             surveys: VecDeque::new(),
             stride: 0,
+            patient_for: usize::MAX,
         }
     }
 
@@ -56,6 +59,7 @@ impl Summaries {
         let Some((below, quorum, mut survey)) = self.surveys.pop_front() else {
             return Vec::new();
         };
+        survey.patient_for = self.patient_for;
         assert_eq!(below, self.range.end, "surveys leave no gap");
         let wanted = DECREES_MAX.min(below - self.range.start);
         let (wanted, known) = (

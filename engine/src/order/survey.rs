@@ -18,6 +18,8 @@ pub(crate) struct Survey {
     pub(super) busy: NodeSet,
     /// How long each answer took.
     pub times: Vec<(NodeId, Duration)>,
+    /// After this many answers, the others get only as long again. They may be liars who keep silent.
+    pub patient_for: usize,
 }
 
 impl Survey {
@@ -29,6 +31,7 @@ impl Survey {
             answers: EqualAnswers::default(),
             times: Vec::new(),
             busy: NodeSet::EMPTY,
+            patient_for: usize::MAX,
         };
         survey.ask(links, nodes);
         survey
@@ -106,12 +109,13 @@ impl Survey {
     ) -> bool {
         drive(links, |links| {
             let now = links.now();
-            if self.collect(now) && is_enough(&self.answers) || self.pending.is_empty() {
-                Progress::Done(true)
-            } else if now >= until {
-                Progress::Done(false)
+            let is_done = self.collect(now) && is_enough(&self.answers) || self.pending.is_empty();
+            let last = self.times.get(self.patient_for.saturating_sub(1));
+            let hurried = last.map_or(until, |(_, took)| self.began_at + *took * 2 + PAUSE);
+            if is_done || now >= until.min(hurried) {
+                Progress::Done(is_done || now < until)
             } else {
-                Progress::Wait(until)
+                Progress::Wait(until.min(hurried))
             }
         })
         .await

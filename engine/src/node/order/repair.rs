@@ -6,6 +6,9 @@
 //!                 ─── 2. decrees ────►│ from the quickest learners that have them, into one part
 //! ```
 //!
+//! A round waits for the last f learners only if the round before has fetched nothing. So a liar that keeps silent, or
+//! claims decrees that nobody has, does not hold up what correct learners can send.
+//!
 //! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
 //! [`RepairPace`] leaves most of the machine to the clients.
 
@@ -16,6 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tracing::{info, warn};
+use twostep_protocol::__private::AuthenticatorBound;
 
 use super::census::Recipients;
 use super::history::History;
@@ -64,6 +68,10 @@ struct Repair<'a> {
     fetcher: Fetcher<ExecutedDecree>,
     timeout: Timeout,
     pace: RepairPace,
+    /// Whether this round waits for each learner.
+    is_patient: bool,
+    /// The learners that have claimed a decree and not sent it, since the order was last whole.
+    withholding: NodeSet,
 }
 
 pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
@@ -75,6 +83,8 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         fetcher: new_fetcher(upkeep),
         timeout: Timeout::default(),
         pace: RepairPace::default(),
+        is_patient: false,
+        withholding: NodeSet::EMPTY,
     };
     let mut pause = PAUSE_MIN;
     let mut is_failing = false;
@@ -99,10 +109,16 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
             info!("repaired the order: fetched {fetched} decrees from other learners");
             upkeep.send_bulletin(Recipients::Upgraded);
         }
-        pause = match fetched == 0 && !wanted.is_empty() {
-            true => PAUSE_MAX.min(2 * pause),
-            false => PAUSE_MIN,
+        let is_stuck = fetched == 0 && !wanted.is_empty();
+        pause = match (is_stuck, repair.is_patient) {
+            (true, true) => PAUSE_MAX.min(2 * pause),
+            (true, false) => pause,
+            (false, _) => PAUSE_MIN,
         };
+        repair.is_patient = is_stuck && !repair.is_patient;
+        if wanted.is_empty() {
+            repair.withholding = NodeSet::EMPTY;
+        }
         repair.fetcher = new_fetcher(upkeep);
         repair.history.release();
         upkeep.sleep(pause).await;
@@ -197,6 +213,24 @@ impl Repair<'_> {
             .map_or(range.start, |one| one.end)
     }
 
+    /// For how many answers a survey of this round waits in any case.
+    fn patient_for(&self) -> usize {
+        let epoch = self.upkeep.order.configuration();
+        let liars = epoch.model().liars(epoch.f());
+        if self.is_patient || liars == 0 {
+            usize::MAX
+        } else {
+            epoch.learners().len() - 1 - liars
+        }
+    }
+
+    /// The first decree from `first` on that some learner claims which is not among `withholding`.
+    fn first_offered(&self, first: u64, end: u64, withholding: NodeSet) -> u64 {
+        let peers = self.upkeep.peer_holdings();
+        let is_offered = |decree: &u64| !holders_of(&peers, *decree).minus(withholding).is_empty();
+        (first..end).find(is_offered).unwrap_or(end)
+    }
+
     /// The results of this decree, if the node knows them.
     fn results(&mut self, decree: u64) -> Option<Digest> {
         let recent = self.upkeep.order.recent.lock();
@@ -210,6 +244,7 @@ impl Repair<'_> {
         let bytes_max = lock(self.retention).part_limits().bytes;
         let mut first = range.end;
         let mut summaries = Summaries::new(range.clone(), self.results(range.end - 1));
+        summaries.patient_for = self.patient_for();
         let mut decrees = Vec::new();
         let mut bytes = 0;
         let mut notes = 0;
@@ -250,6 +285,19 @@ impl Repair<'_> {
         while self.fetcher.next() < agreed.end() {
             self.add_new_peers();
             let next = self.fetcher.next();
+            let offered = match self.is_patient {
+                true if missed >= MISSED_MAX => self.first_offered(next, agreed.end(), withholding),
+                false if !self.withholding.is_empty() => {
+                    self.first_offered(next, agreed.end(), self.withholding)
+                }
+                _ => next,
+            };
+            if offered > next {
+                self.keep(part, is_below_floor).await?;
+                self.fetcher.go_to(offered);
+                part = PartWriter::incoming(folder, offered)?;
+                continue;
+            }
             let epoch = self.upkeep.order.configuration();
             let catalog = agreed.within(epoch.limits());
             let decrees = drive(&mut self.upkeep, |links| {
@@ -262,22 +310,27 @@ impl Repair<'_> {
                 let peers = self.upkeep.peer_holdings();
                 missed += 1;
                 withholding = withholding.union(holders_of(&peers, next));
-                let is_worth_asking = |decree: &u64| {
-                    missed < MISSED_MAX
-                        || !holders_of(&peers, *decree).minus(withholding).is_empty()
-                };
-                let later = (next + 1..agreed.end()).find(is_worth_asking);
-                self.fetcher.go_to(later.unwrap_or(agreed.end()));
+                self.withholding = self.withholding.union(withholding);
+                self.fetcher.go_to(next + 1);
                 part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
             }
             part.syncs_each_write = self.pace.is_busy;
             let summaries = &span.decrees[agreed.place(next)..];
-            self.pace.work(|| store(&mut part, &decrees, summaries))?;
+            let bound = self.authenticator_bound();
+            self.pace
+                .work(|| store(&mut part, &decrees, summaries, bound))?;
             self.pace.rest(self.upkeep).await;
             self.fetcher.bounds.piece_bytes = self.pace.piece_bytes(self.fetcher.round_trip());
         }
         self.keep(part, is_below_floor).await
+    }
+
+    /// A span may have decrees of several epochs.
+    fn authenticator_bound(&self) -> AuthenticatorBound {
+        let epochs = lock(&self.upkeep.order.configurations);
+        let bounds = epochs.iter().map(|epoch| AuthenticatorBound::of(epoch));
+        bounds.max().expect("there is a first epoch")
     }
 
     async fn keep(&mut self, mut part: PartWriter, is_below_floor: bool) -> io::Result<()> {
@@ -315,6 +368,7 @@ impl Repair<'_> {
         let epoch = self.upkeep.order.configuration();
         let asked = Asked::Inquiry(Inquiry::Certificates { from, below });
         let mut survey = Survey::new(links, self.peers, asked);
+        survey.patient_for = self.patient_for();
         let every = epoch.limits().checkpoint_every;
         let quorum = epoch.quorums().reply;
         let due = (from.div_ceil(every)..below.div_ceil(every)).map(|number| number * every);
@@ -337,6 +391,7 @@ fn store(
     part: &mut PartWriter,
     decrees: &[ExecutedDecree],
     summaries: &[Summary],
+    bound: AuthenticatorBound,
 ) -> io::Result<()> {
     decrees
         .iter()
@@ -345,7 +400,7 @@ fn store(
             part.add(Stored {
                 note: &one.note.to_bytes(),
                 length: one.note.length,
-                body: Place::Here(one.batch.body()),
+                body: Place::Here(bound.trim(one.batch.clone()).body()),
                 link: summary.link,
             })
         })
