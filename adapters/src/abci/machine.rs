@@ -311,6 +311,10 @@ impl StateMachine for AbciMachine {
         true
     }
 
+    fn takes_only_blocks(&self) -> bool {
+        self.shared.options.genesis.has_file()
+    }
+
     fn is_external(&self) -> bool {
         true
     }

@@ -7,7 +7,7 @@ use twostep_protocol::__private::Rule;
 use super::cursor::Cursor;
 use super::pool::{PoolError, QUOTA_FULL, SessionPool, Unappended};
 use super::service::CallKind;
-use crate::execution::append_batch::{BatchHead, encode_call, members_bytes};
+use crate::execution::append_batch::{BatchHead, TAKES_NO_APPENDS, encode_call, members_bytes};
 use crate::message::part::{Append, AppendFate, AppendReply};
 use crate::platform;
 
@@ -67,8 +67,10 @@ pub enum AppendError {
     /// The operation exceeds this many bytes. Nothing was appended.
     #[error("an operation has at most {0} bytes; send less, or raise request_bytes_max")]
     TooLarge(usize),
-    /// The cluster has protocol version 1. Nothing was appended.
-    #[error("appends need protocol version 2; switch with `twostep cluster set version=2`")]
+    /// The cluster has protocol version 1, or is an ABCI chain with a genesis file. Nothing was appended.
+    #[error(
+        "appends need protocol version 2; switch with `twostep cluster set version=2`. A chain with a genesis file takes no appends at all: use its RPC"
+    )]
     Unsupported,
     /// After [`PoolError::Unknown`], repeat it with the same key.
     #[error(transparent)]
@@ -170,6 +172,9 @@ impl SessionPool {
 
     async fn send_append(&self, request: &[u8]) -> Result<Appended, BatchError> {
         let reply = self.reply_to(request).await?;
+        if reply == TAKES_NO_APPENDS {
+            return Err(AppendError::Unsupported.into());
+        }
         let reply = AppendReply::parse(&reply).ok_or(AppendError::Pool(PoolError::Unknown))?;
         if reply.fate != AppendFate::Appended {
             self.repeats.add(request.len(), platform::now());

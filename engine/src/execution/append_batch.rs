@@ -15,6 +15,10 @@ use super::append_keys::Key;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::SessionId;
 
+/// The answer of a cluster that takes no appends. It names no fate that clients before release 0.5.0 know, so they say
+/// that the outcome is unknown.
+pub(crate) const TAKES_NO_APPENDS: [u8; 1] = [u8::MAX];
+
 const WITHOUT_KEY: u8 = 4;
 const WITH_KEY: u8 = 5;
 

@@ -115,6 +115,12 @@ pub trait StateMachine: Send {
         false
     }
 
+    /// Whether it executes only what its learners order. The answer is equal at all learners.
+    #[doc(hidden)]
+    fn takes_only_blocks(&self) -> bool {
+        false
+    }
+
     /// What followers get in place of some invocations of the last `execute_decree`: nothing, or other
     /// bytes. Each is named by its place. The list is equal at all learners.
     #[doc(hidden)]
@@ -272,6 +278,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn makes_blocks(&self) -> bool {
         (**self).makes_blocks()
+    }
+    fn takes_only_blocks(&self) -> bool {
+        (**self).takes_only_blocks()
     }
     fn take_substitutes(&mut self) -> Vec<(usize, Option<Vec<u8>>)> {
         (**self).take_substitutes()

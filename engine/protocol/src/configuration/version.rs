@@ -110,6 +110,8 @@ rules! {
     ClusterRequests = 5,
     /// Learners agree on the usage of each client, and refuse its operations at its quota.
     Quotas = 5,
+    /// A chain that hides appends from its followers refuses them.
+    RefusedAppends = 5,
 }
 
 /// An epoch needs a newer program.

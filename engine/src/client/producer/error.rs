@@ -51,8 +51,10 @@ pub enum ProducerError {
         "an operation of this producer has at most {0} bytes; send less, or raise request_bytes_max"
     )]
     TooLarge(usize),
-    /// The client may not write.
-    #[error("this client may not write: it is read-only or revoked; ask an admin")]
+    /// The client may not write, or the cluster is an ABCI chain with a genesis file.
+    #[error(
+        "this client may not write: it is read-only or revoked; ask an admin. A chain with a genesis file takes no appends at all: use its RPC"
+    )]
     Forbidden,
     /// The cluster has an earlier protocol version.
     #[error("named producers need protocol version 4; switch with `twostep cluster set version=4`")]

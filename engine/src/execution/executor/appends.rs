@@ -3,9 +3,12 @@
 //! The tables *admit* an append, the state machine *runs* it, and the executor *answers* it. An
 //! external state machine runs it at the end of the decree, and a tentative one has run it before.
 
+use twostep_protocol::__private::Rule;
+
 use super::Executor;
 use super::external::Deferred;
 use super::ordered_append::{Guard, OrderedAppend};
+use crate::execution::append_batch::TAKES_NO_APPENDS;
 use crate::execution::append_keys::{Entry, Key};
 use crate::execution::producers::Receipt;
 use crate::execution::producers::wire::{NamedAppend, ProducerAnswer, Refusal};
@@ -62,6 +65,7 @@ impl<S: StateMachine> Executor<S> {
             return false;
         }
         let objection = match &append.guard {
+            guard if self.takes_no_appends(context.client) => Some(self.chain_refusal(guard)),
             Guard::None => None,
             Guard::Key(key) => self.use_key(context, *key, append),
             Guard::Name(head) => self.use_sequence(context, head, append),
@@ -81,6 +85,22 @@ impl<S: StateMachine> Executor<S> {
             }
         }
         objection.is_none()
+    }
+
+    /// Whether no follower would get the operations of this client.
+    fn takes_no_appends(&self, client: ClientId) -> bool {
+        self.machine.takes_only_blocks()
+            && Rule::RefusedAppends.holds_in(self.version)
+            && !self.registry.makes_blocks(client)
+    }
+
+    fn chain_refusal(&self, guard: &Guard<'_>) -> Vec<u8> {
+        let Guard::Name(_) = guard else {
+            return TAKES_NO_APPENDS.to_vec();
+        };
+        let mut answer = Vec::new();
+        ProducerAnswer::Refused(Refusal::Forbidden).write(self.reply_bytes_max, &mut answer);
+        answer
     }
 
     /// Runs the operations of an append. Keeps only the last reply in `self.reply`, because all
