@@ -9,6 +9,7 @@ use twostep_net::__private::PageSource;
 use twostep_net::pool::Pool;
 use twostep_net::{Address, Transport};
 use twostep_protocol::certificates::prove_birth;
+use twostep_protocol::snapshot::certification;
 
 use super::announcement::{Announcement, SignedAnnouncement};
 use super::profile::{Profile, SignedProfile};
@@ -35,6 +36,17 @@ pub(crate) struct NodePage {
     pub announcements: Vec<SignedAnnouncement>,
     /// Only learners have one, from release 0.3.0 on.
     pub profile: Option<SignedProfile>,
+    /// The certificate of a snapshot of this epoch, or no bytes. Releases before 0.5.0 lack the field.
+    pub snapshot: Option<Vec<u8>>,
+}
+
+/// What a node shows of the state in its epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShownState {
+    Certified,
+    Uncertified,
+    /// Its release does not tell.
+    Unknown,
 }
 
 /// What one node has proved.
@@ -50,6 +62,8 @@ pub struct News {
     pub(crate) announcements: Vec<SignedAnnouncement>,
     /// What the node says that it runs.
     pub(crate) profile: Option<Profile>,
+    /// Unverified, as in [`NodePage`].
+    snapshot: Option<Vec<u8>>,
 }
 
 impl News {
@@ -79,6 +93,7 @@ impl News {
             renewal,
             mut announcements,
             profile,
+            snapshot,
         } = serde_json::from_slice(&page(NODE_PAGE)?)?;
         let (mut configuration, mut births) = (Arc::clone(known), Vec::new());
         for ended in known.epoch().0..epoch {
@@ -98,7 +113,26 @@ impl News {
             configuration,
             renewal,
             announcements,
+            snapshot,
         })
+    }
+
+    /// Checks the certificate that the node shows.
+    pub(crate) fn state(&self) -> ShownState {
+        let Some(bytes) = &self.snapshot else {
+            return ShownState::Unknown;
+        };
+        let verifier = certification::verifier(&self.configuration);
+        match wire::decode(bytes, &Pool::new(0), &Bounds::of(&self.configuration)) {
+            Ok(Message::SnapshotCertificate(certificate))
+                if verifier
+                    .prove(&Vec::from_iter(certificate.claims()))
+                    .is_ok() =>
+            {
+                ShownState::Certified
+            }
+            _ => ShownState::Uncertified,
+        }
     }
 
     /// What a node says about itself, if the one that was asked can prove it.

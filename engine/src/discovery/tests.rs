@@ -88,6 +88,7 @@ fn read(known: &Arc<Configuration>, present: &Configuration, births: &[Birth]) -
         renewal: Renewal::new(&present.scope(), node, &keys(node, epoch)),
         announcements: vec![own],
         profile: None,
+        snapshot: None,
     };
     News::read(known, |number| match number {
         NODE_PAGE => Ok(serde_json::to_vec(&page)?),

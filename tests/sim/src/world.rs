@@ -493,6 +493,10 @@ impl<'f> World<'f> {
                     self.bring_birth(node)
                 }
                 _ if !self.is_of_epoch(from, to, epoch, &bytes) => Ok(()),
+                End::Node(node) if self.shows_safe_state(from, node, &bytes) => {
+                    self.on_state_safe(node)?;
+                    self.arrive_at_node(from, node, (epoch, &bytes))
+                }
                 End::Node(node) if self.scenario.scale.is_some() => {
                     self.receive(from, node, volume, (epoch, bytes));
                     Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::lost_disk::{PromiseRecovery, RejoinPoint};
 use crate::machine::JournalState;
 use crate::machine::signature_counts::SignatureCounts;
-use crate::message::Status;
+use crate::message::{SnapshotCertificate, Status};
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::restart::without_disks;
@@ -103,6 +103,11 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     let ordering = &replica.protocols.ordering;
     let voted = ordering.reported_time(&replica.member)?;
     ordering.agreed_time.clocks.wait_for(voted, now)
+}
+
+/// The newest certified snapshot of this epoch, whether this node holds it or not.
+pub fn certified_snapshot(replica: &Replica) -> Option<&SnapshotCertificate> {
+    replica.protocols.transfer.snapshots.certified()
 }
 
 /// How many decrees this learner has yet to execute, if that number keeps growing.

@@ -12,15 +12,14 @@
 //! below d votes up to low + W < d + W ≤ end. So no correct acceptor votes above the end, and those of the next
 //! epoch vote only above it.
 //!
-//! *Late learners.* Once the others have left the epoch, nobody serves its decrees. A learner that has not executed
-//! the end 2·T0 after it learned it goes on without a state, and installs the first snapshot of the next epoch: all learners make one
-//! at their first checkpoint. This costs a transfer of the state, and needs neither two epochs at a time in one node
-//! nor keys of the old one.
+//! *Late learners.* The first snapshot of the next epoch needs f′+1 correct learners with the state. The certificate of the end shows
+//! that f+1 correct learners have it, but some of them may leave. So until the state is *safe* in the next epoch, a learner that leaves
+//! goes on serving this one, and a late learner goes on catching up. Learners with the state need not wait for that. The state is
+//! safe once 2f+1 learners that stay have the end, or the next epoch has a certified snapshot. Only then a late learner goes on without
+//! a state, and installs that snapshot.
 //!
-//! That snapshot needs f′+1 correct learners with the state. If fewer of those that stay may have it, because one
-//! is dead while a healthy one is replaced, the nodes wait until the late ones have shown no sign of life for 16 T0,
-//! and 128 T0 at most. Only if they need even longer, and one node lies as well, nobody can certify the state: then the journals still have it. So the admins' tool
-//! begins no change while such a learner is down. A node that comes back after all others have left waits for nobody.
+//! With 2f+1 learners the certificate shows only one correct holder, and nobody can tell which. There all nodes wait until the late
+//! ones have shown no sign of life for 16 T0, and 128 T0 at most. The admins' tool begins no change while such a learner is down.
 //!
 //! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
 //! stay have the end (into mode `crash`: none), and no node has begun it.
@@ -52,6 +51,10 @@ struct Ended {
     stay: NodeSet,
     /// Of this many, enough are correct to certify the state in the next epoch.
     holders: usize,
+    /// Whether f+1 correct learners have executed the end, and serve late ones while the state is not safe.
+    has_sources: bool,
+    /// The learners that have signed the end.
+    signers: NodeSet,
     /// With fewer, nobody can certify it.
     holders_min: usize,
     /// The members that go on, in any role.
@@ -65,8 +68,8 @@ struct Ended {
 }
 
 impl Ended {
-    fn new(now: Time, successor: &[u8], member: &Member) -> Ended {
-        let next = Successor::parse(successor).ok();
+    fn new(now: Time, birth: &Birth, member: &Member) -> Ended {
+        let next = Successor::parse(&birth.successor).ok();
         let roles = |node: &NodeId| {
             let next = next.as_ref()?;
             let found = next.find(&member.configuration.member(*node)?.public)?;
@@ -77,15 +80,25 @@ impl Ended {
         let next_f = next.as_ref().map_or(0, |next| next.f);
         let holders_min = next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1);
         let nodes = member.configuration.nodes().iter();
+        let has_liars = liars > 0 && holders_min > 1;
+        let has_sources = has_liars && member.quorums().pulls_suffice();
+        let signatures = birth.certificate.signatures.iter();
         Ended {
             since: now,
             stay: member.learners().iter().filter(learns).collect(),
-            holders: liars + next_f + 1,
+            // If f grows, learners without a state sign what f+1 of those that stay have signed.
+            holders: if has_sources {
+                2 * liars.min(next_f) + 1
+            } else {
+                liars + next_f + 1
+            },
+            has_sources,
+            signers: signatures.map(|it| it.learner).collect(),
             holders_min,
             members: nodes.filter(|node| roles(node).is_some()).collect(),
             next_f,
             progress: (0, now),
-            heard_at: (liars > 0 && holders_min > 1).then_some(now),
+            heard_at: (has_liars && !has_sources).then_some(now),
         }
     }
 
@@ -123,12 +136,17 @@ impl Ended {
         }
     }
 
+    /// Whether the state is safe if these learners have it.
+    fn is_safe(&self, holders: NodeSet) -> bool {
+        self.stay.len() - self.stay.minus(holders).len() >= self.holders
+    }
+
     /// How long a node waits until it goes on. `lacking`: the learners that have not learned the end.
     fn patience(&self, lacking: NodeSet, lacks_state: bool, t0: Duration) -> Duration {
         let late = lacking.minus(lacking.minus(self.stay)).len();
         if late == 0 && !lacks_state {
             Duration::ZERO
-        } else if self.stay.len() - late < self.holders {
+        } else if !self.has_sources && self.stay.len() - late < self.holders {
             let last_sign = self.heard_at.unwrap_or(self.since).max(self.progress.1);
             (last_sign.since(self.since) + t0 * PATIENCE).min(t0 * PATIENCE_MAX)
         } else if lacks_state {
@@ -144,7 +162,7 @@ pub(crate) struct Succession {
     /// How the epoch ended, as another node proved it. A node whose journal takes no records needs it.
     shown: Option<Box<Birth>>,
     ended: Option<Ended>,
-    /// The nodes that have begun a later epoch.
+    /// The nodes that have begun a later epoch. Once that has a certified snapshot, the host names all nodes.
     ahead: NodeSet,
     /// The nodes that have shown the birth.
     informed: NodeSet,
@@ -222,7 +240,7 @@ impl Succession {
         if self.ended.is_none() {
             turn.send(turn.member.others(), &Message::Birth(birth.clone()));
         }
-        let first = || Ended::new(now, &birth.successor, turn.member);
+        let first = || Ended::new(now, &birth, turn.member);
         let ended = self.ended.get_or_insert_with(first);
         ended.note_progress(end, ordering, turn);
         ended.note_heard(end, ordering, turn);
@@ -258,6 +276,30 @@ impl Succession {
         }
     }
 
+    /// Whether the state is not safe yet, and this learner would take its own away or give it up.
+    fn is_needed(
+        &self,
+        end: Decree,
+        lacks_state: bool,
+        ordering: &Ordering,
+        member: &Member,
+    ) -> bool {
+        let Some(ended) = self.ended.as_ref().filter(|it| it.has_sources) else {
+            return false;
+        };
+        if ordering.learner.is_none() || ordering.execution.diverged.is_some() {
+            return false;
+        }
+        let executed = ended.signers.union(self.ahead);
+        if ended.stay.contains(member.me) {
+            // Slow learners must not count each other's acknowledgements, or all of them would give up.
+            lacks_state && !ended.is_safe(executed)
+        } else {
+            let learned = member.learners().minus(ordering.acks.lacking(end));
+            !ended.is_safe(executed.union(learned))
+        }
+    }
+
     /// How long this node waits until it goes on. None while the next epoch needs it to stay.
     fn patience(
         &self,
@@ -268,6 +310,9 @@ impl Succession {
     ) -> Option<Duration> {
         let (ended, member) = (self.ended.as_ref()?, turn.member);
         let liars = member.configuration.model().liars(member.configuration.f());
+        if self.is_needed(end, lacks_state, ordering, member) {
+            return None;
+        }
         if self.ahead.len() > liars && (ordering.learned() < end || !lacks_state) {
             // One of them tells the truth, and what this node lacks, nobody serves any more.
             return Some(Duration::ZERO);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use twostep_crypto::Identity;
+use twostep_protocol::__private::certified_snapshot;
 
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
@@ -30,6 +31,10 @@ use crate::types::{NodeId, NodeSet, Party, Time};
 impl Host {
     /// Applies the addresses and births that discovery has learned from nodes without a link.
     pub(super) fn discover(&mut self, links: &mut impl Links, now: Time) {
+        let certified = self.machine.replica().and_then(certified_snapshot);
+        if let Some((discovery, certificate)) = self.discovery.as_mut().zip(certified) {
+            discovery.show_snapshot(certificate);
+        }
         let misses = |replica: &Replica| !replica.readiness(now).missing.is_empty();
         let is_missing = || self.machine.replica().is_some_and(misses);
         let Some(found) = self
@@ -48,6 +53,9 @@ impl Host {
                 }
             }
         }
+        if found.is_state_safe {
+            self.on_state_safe(links, now);
+        }
         for (node, birth) in found.ahead {
             // A birth authenticates itself, so this node acts as its sender. The real sender may
             // have no id in this epoch.
@@ -56,6 +64,13 @@ impl Host {
             self.step(links, now, Input::Ahead(node));
             self.step(links, now, Input::Message { from, message });
             self.tick(links, now);
+        }
+    }
+
+    /// A later epoch has a certified state. So the replica waits for no node of this epoch.
+    pub fn on_state_safe(&mut self, links: &mut impl Links, now: Time) {
+        for node in self.identification.cluster.configuration.nodes().iter() {
+            self.step(links, now, Input::Ahead(node));
         }
     }
 

@@ -11,12 +11,12 @@ use super::listening::LinkDirectory;
 use super::prober::Prober;
 use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
 use crate::discovery::pages::{
-    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth,
+    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, ShownState, encode_birth,
 };
 use crate::discovery::profile::Profile;
-use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
+use crate::discovery::{Announcement, Discovery, News, SignedAnnouncement};
 use crate::execution::epoch_plan::PlannedSuccessor;
-use crate::message::Birth;
+use crate::message::{Birth, Message, SnapshotCertificate, wire};
 use crate::node::setup::cluster::ClusterFile;
 use crate::platform;
 use crate::types::{NodeId, NodeSet, Time};
@@ -33,6 +33,10 @@ pub(crate) struct NodeDiscovery {
     profile: Profile,
     /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
+    /// The certificate that it shows to the nodes of the epoch before. Empty until there is one.
+    snapshot: Vec<u8>,
+    /// The nodes of the next epoch whose release shows no such certificate.
+    ahead_untold: NodeSet,
     poll_at: Time,
     prober: Prober,
 }
@@ -42,6 +46,8 @@ pub(crate) struct NodeDiscovery {
 pub(crate) struct Discovered {
     /// Nodes that are ahead, and the birth that each showed.
     pub ahead: Vec<(NodeId, Birth)>,
+    /// Whether a later epoch has a certified state, so that it needs nothing more from this one.
+    pub is_state_safe: bool,
     /// All addresses, if one has changed.
     pub addresses: Option<Vec<(NodeId, Address)>>,
 }
@@ -90,6 +96,8 @@ impl NodeDiscovery {
             own,
             profile,
             uninformed: NodeSet::default(),
+            snapshot: Vec::new(),
+            ahead_untold: NodeSet::EMPTY,
             poll_at: Time(0),
         };
         made.enter(present, births, identity);
@@ -105,6 +113,8 @@ impl NodeDiscovery {
         }
         self.configuration = Arc::clone(&present.configuration);
         self.identity = Arc::clone(identity);
+        self.snapshot.clear();
+        self.ahead_untold = NodeSet::EMPTY;
         if self.own.address.is_some() {
             self.uninformed = present.configuration.nodes();
             self.uninformed.remove(self.own.node);
@@ -112,6 +122,15 @@ impl NodeDiscovery {
         self.discovery
             .enter(&present.configuration, present.nodes());
         self.publish();
+    }
+
+    /// The present epoch has this certified snapshot.
+    pub fn show_snapshot(&mut self, certificate: &SnapshotCertificate) {
+        if self.snapshot.is_empty() {
+            let message = Message::SnapshotCertificate(certificate.clone());
+            wire::encode(&message, &mut self.snapshot);
+            self.publish();
+        }
     }
 
     /// Does what is due. `is_missing`: whether some node does not take part.
@@ -132,6 +151,7 @@ impl NodeDiscovery {
             if news.announcement(self.own.node) == Some(&self.own) {
                 self.uninformed.remove(news.renewal.node);
             }
+            found.is_state_safe |= self.shows_safe_state(&news);
             match news.births.into_iter().next() {
                 Some(birth) => found.ahead.push((news.renewal.node, birth)),
                 None => heard.extend(news.announcements),
@@ -141,6 +161,23 @@ impl NodeDiscovery {
             found.addresses = self.on_announcements(heard);
         }
         Some(found)
+    }
+
+    fn shows_safe_state(&mut self, news: &News) -> bool {
+        match news.births.len() {
+            0 => false,
+            1 => match news.state() {
+                ShownState::Certified => true,
+                ShownState::Uncertified => false,
+                // Nodes of such a release leave their epoch by a timer, so waiting for them would never end.
+                ShownState::Unknown => {
+                    self.ahead_untold.insert(news.renewal.node);
+                    self.ahead_untold.len() > self.configuration.f()
+                }
+            },
+            // Learners with the state have signed the end of the next epoch.
+            _ => true,
+        }
     }
 
     /// Returns all addresses if one has changed.
@@ -174,6 +211,7 @@ impl NodeDiscovery {
             announcements: self.discovery.announcements().values().cloned().collect(),
             profile: (present.learners().contains(me))
                 .then(|| self.profile.sign(present, me, &self.identity)),
+            snapshot: Some(self.snapshot.clone()),
         };
         let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
         self.directory.pages.set(NODE_PAGE, page);

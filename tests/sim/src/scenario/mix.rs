@@ -76,6 +76,9 @@ impl Mix {
         if wanted.is_none() && scenario.byzantine_nodes == liars {
             scenario.split_chains(&mut Random::fork(seed, "mix chains"));
         }
+        if wanted.is_none() && scenario.byzantine_nodes == liars {
+            scenario.strand_a_learner(&mut Random::fork(seed, "mix stranding"));
+        }
         let full = Random::fork(seed, "mix links").chance(120) || wanted == Some(SHARD_LIAR);
         if full {
             scenario.fill_links();

@@ -18,6 +18,9 @@ const NEGLECTS: [&str; 4] = [
     "slow-leader",
 ];
 
+/// The liar of a world in which a learner misses a replacement.
+const STRANDING: [&str; 1] = ["snapshot-withholder"];
+
 /// Nodes whose messages take this long are not on a LAN. Nanoseconds.
 const DISTANT_NS: u64 = 1_000_000;
 
@@ -46,6 +49,32 @@ impl Scenario {
         } else if self.model != FaultModel::Crash && lies(0) && same_members && random.chance(150) {
             self.hold_calls(random);
         }
+    }
+
+    /// In some worlds with changes, a liar that signs no snapshot is the only fault, until a learner misses a replacement.
+    pub(super) fn strand_a_learner(&mut self, random: &mut Random) {
+        let fits = self.model != FaultModel::Crash && self.f == 1 && !self.few_learners;
+        let mut faults = self.faults.iter().copied();
+        if let Some(change) = faults.find(|fault| fault.what == FaultKind::Reconfigure)
+            && fits
+            && self.topology == Topology::Shared
+            && self.first_node_lies()
+            && random.chance(400)
+        {
+            self.keep_liars(|node| node == NodeId(0));
+            self.byzantine_nodes[0].strategies = STRANDING.to_vec();
+            self.faults = vec![change];
+        }
+    }
+
+    pub(crate) fn strands_a_learner(&self) -> bool {
+        matches!(&self.byzantine_nodes[..], [liar] if liar.strategies == STRANDING)
+    }
+
+    /// Whether the clocks of correct nodes may go back.
+    pub(crate) fn sets_clocks(&self) -> bool {
+        let mut faults = self.faults.iter();
+        faults.any(|fault| matches!(fault.what, FaultKind::Clocks { .. } | FaultKind::Slips(_)))
     }
 
     /// In some worlds with tentative execution, the first leader splits the chains of the learners.

@@ -43,6 +43,8 @@ pub(super) struct Admin {
     invited: NodeSet,
     /// The epochs before and after its last change.
     pub between: Vec<Membership>,
+    /// The learner that loses its messages once the end is known.
+    late: Option<NodeId>,
 }
 
 impl Admin {
@@ -58,6 +60,7 @@ impl Admin {
             second: None,
             invited: NodeSet::EMPTY,
             between: Vec::new(),
+            late: None,
         }
     }
 
@@ -120,8 +123,31 @@ impl World<'_> {
         self.reconfigure(&next);
     }
 
+    /// Replaces a correct learner. Another one will miss the end of the epoch.
+    fn replace_beside_a_late_learner(&mut self) {
+        let mut correct = Vec::from_iter(self.correct_learners().iter());
+        if let [old, late] = self.admin.random.draw(&mut correct, 2)[..] {
+            self.replace_node(old);
+            self.admin.late = Some(late);
+        }
+    }
+
+    fn cut_late_learner_off(&mut self) {
+        let has_end = self.end().is_some();
+        if let Some(late) = self.admin.late.take_if(|_| has_end).map(NodeSet::one) {
+            let others = self.configuration.nodes().minus(late);
+            let lasting = self.admin.random.times(self.scenario.t0_max(), 10, 40);
+            self.cut(late, others, lasting);
+            self.cut(others, late, lasting);
+            self.reached.note("learner cut off at the end of an epoch");
+        }
+    }
+
     /// Draws a change. The admin withdraws one in five, and one in five replaces another change.
     pub(super) fn draw_change(&mut self) {
+        if self.scenario.strands_a_learner() {
+            return self.replace_beside_a_late_learner();
+        }
         let (now, candidates) = (Membership::of(&self.configuration), self.candidates());
         let random = &mut self.admin.random;
         let mut draw = || match self.layout {
@@ -159,6 +185,7 @@ impl World<'_> {
                 endings.request(decree, (client, request), cluster, barred);
             })?;
         endings.finish(decree, cluster);
+        self.cut_late_learner_off();
         if self.order_random.is_some() {
             self.record_for_retention(&execution)?;
             self.draw_retention_calls();

@@ -19,6 +19,7 @@ use twostep_net::{Address, Carrier};
 
 use super::World;
 use crate::checkers::{Finding, Property, found};
+use crate::computer::instant;
 use crate::membership::Membership;
 use crate::network::End;
 use crate::scale_model::ClientPart;
@@ -188,6 +189,24 @@ impl World<'_> {
             is_stranded && !known.iter().all(has_left)
         });
         is_stranded
+    }
+
+    /// Whether a node that sends a birth has pages that show a certified state after the epoch of `node`.
+    pub(super) fn shows_safe_state(&self, from: End, node: NodeId, bytes: &Body) -> bool {
+        let own = self.nodes[node].epoch;
+        let (End::Node(from), Some(next)) = (from, self.epochs.clusters.get(own + 1)) else {
+            return false;
+        };
+        let other = &self.nodes[from];
+        wire::shows_birth(bytes)
+            && (other.epoch > own + 1 || other.certified_snapshot > next.base())
+    }
+
+    pub(super) fn on_state_safe(&mut self, node: NodeId) -> Result<(), Finding> {
+        let now = instant(self.now);
+        self.call_before_turn(node, |host, links| {
+            host.on_state_safe(links, host.time(now));
+        })
     }
 
     /// Its operator brings it the next birth, as `twostep join --from` does.

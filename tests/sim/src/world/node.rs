@@ -75,6 +75,8 @@ pub(super) struct Node {
     pub lacks_state: bool,
     /// The newest certified checkpoint that the node knows.
     pub low: Decree,
+    /// The newest snapshot of which it knows a certificate.
+    pub certified_snapshot: Decree,
     /// How long the node waits for its leader, if it is a proposer.
     pub timeout: Duration,
     /// What its journal reports.
@@ -125,6 +127,7 @@ impl Node {
             epoch: 0,
             lacks_state: false,
             low: Decree::NONE,
+            certified_snapshot: Decree::NONE,
             timeout,
             journal: JournalState::Ok,
             disk_history: DiskHistory::Fresh,

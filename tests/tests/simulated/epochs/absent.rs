@@ -59,32 +59,44 @@ fn a_change_waits_for_the_third_of_three_learners() {
     assert!(world.reached.times("change waited for a learner") > 0);
 }
 
-/// Node 0 signs no snapshot, so the next epoch needs the state of node 1. That one runs, but learns
-/// nothing for a long time, as if it received a large snapshot.
+/// Node 0 signs no snapshot, so the next epoch needs the state of node 1. That one is cut off for far longer than any
+/// timer, or runs and learns nothing. Only node 2, which leaves, can serve it afterwards.
 #[test]
-fn the_epoch_waits_for_a_needed_learner_that_runs_and_learns_nothing() {
-    for (model, others) in [(Lean, &[0, 2, 3][..]), (Fab, &[0, 2, 3, 4, 5])] {
+fn a_node_that_leaves_waits_for_a_needed_learner() {
+    for (model, is_cut) in [(Lean, true), (Lean, false), (Fab, true), (Fab, false)] {
         let mut scenario = scenario(model);
-        scenario.byzantine_nodes = vec![ByzantineNode::new(0, &["tag-padder"])];
+        scenario.byzantine_nodes = vec![ByzantineNode::new(0, &["snapshot-withholder"])];
         let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), 1);
         let mut world = changing(scenario, &replaced(model), &nodes);
         run_until(&mut world, |world| world.end().is_some());
-        for kind in ["Accepted", "Pulled", "Chunk"] {
-            world.lose(others, 1, kind, u32::MAX);
+        let late = NodeSet::one(NodeId(1));
+        let others = world.configuration().nodes().minus(late);
+        if is_cut {
+            world.cut(others, late, T0 * 150);
+            world.cut(late, others, T0 * 150);
+        } else {
+            let others = Vec::from_iter(others.iter().map(|node| node.0));
+            for kind in ["Accepted", "Pulled", "Chunk"] {
+                world.lose(&others, 1, kind, u32::MAX);
+            }
         }
-        world.run(T0 * 60, |_| false).unwrap();
-        assert_eq!(world.configuration().epoch().0, 0, "{model}");
-        assert_eq!(world.end(), Some(world.decrees()), "{model}");
+        world.run(T0 * 149, |_| false).unwrap();
+        let epoch_of = |node| world.journal_of(NodeId(node)).map(|(epoch, _)| epoch);
+        assert_eq!(
+            [1, 2, 3].map(epoch_of),
+            [Some(0), Some(0), Some(1)],
+            "{model}"
+        );
         world.clear_intercepts();
         finish(&mut world).unwrap();
-        assert_eq!(world.configuration().epoch().0, 1, "{model}");
+        assert_eq!(world.journal_of(NodeId(2)), None, "{model}: it has left");
     }
 }
 
-/// Node 1 hears nothing, and the others cannot tell it from a liar.
+/// Node 1 hears nothing, and the others cannot tell it from a liar. Node 2 leaves once the state is certified.
 #[test]
 fn a_late_learner_that_runs_pauses_a_change_only_for_a_bounded_time() {
-    for (model, pause_max) in [(Lean, 128), (Crash, 16)] {
+    for (model, pause_max) in [(Lean, 1), (Crash, 16)] {
         let mut world = changing(scenario(model), &replaced(model), &Honest);
         run_until(&mut world, |world| world.end().is_some());
         let late = NodeSet::one(NodeId(1));
@@ -96,6 +108,8 @@ fn a_late_learner_that_runs_pauses_a_change_only_for_a_bounded_time() {
             Ok(true),
             "{model}"
         );
+        let has_left = |world: &World<'_>| world.journal_of(NodeId(2)).is_none();
+        assert_eq!(world.run(T0 * 50, has_left), Ok(true), "{model}");
     }
 }
 

@@ -87,7 +87,7 @@ impl StateTransfer {
         Ok(())
     }
 
-    /// With 2f+1 learners: collects the values of one learner up to a certified checkpoint.
+    /// Collects the values of one learner up to a certified checkpoint.
     fn take_certified(
         &mut self,
         from: NodeId,
@@ -112,8 +112,8 @@ impl StateTransfer {
         }
     }
 
-    /// With 2f+1 learners: asks each of the others for the certified values that it has not sent. Returns
-    /// whether any are missing.
+    /// With 2f+1 learners, or after the end of the epoch: asks each of the others for the certified values that it has
+    /// not sent. Returns whether any are missing.
     fn pull_certified(
         &mut self,
         learner: &Learner,
@@ -121,7 +121,7 @@ impl StateTransfer {
         turn: &mut Turn<'_>,
     ) -> bool {
         let (learned, member) = (learner.learned(), turn.member);
-        if member.quorums().pulls_suffice() {
+        if member.quorums().pulls_suffice() && !has_ended(ordering) {
             return false;
         }
         // It begins again from what it has learned since: the others may have dropped older values.
@@ -335,7 +335,7 @@ impl StateTransfer {
         }
     }
 
-    /// After the end of an epoch, the others wait only some T0 for a learner that makes no progress.
+    /// After the end of an epoch, the next one may need this learner.
     fn pull_wait(&self, times: u32, ordering: &Ordering, turn: &Turn<'_>) -> Duration {
         match has_ended(ordering) {
             true => self.pace.wait(times).min(turn.member.t0()),

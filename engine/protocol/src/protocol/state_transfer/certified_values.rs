@@ -1,6 +1,7 @@
-//! With 2f+1 learners: the values up to a certified checkpoint, from any one other learner.
+//! The values up to a certified checkpoint, from any one other learner.
 //!
-//! A single correct learner may hold them, so f+1 equal answers to a pull may never come. But the
+//! With 2f+1 learners, or once some have left the epoch, a single correct learner may hold them. So f+1 equal answers to a
+//! pull may never come. But the
 //! certificate has the digest of the whole order. Values that lead from the chain of this learner to the
 //! certified one are the decided ones. So this learner may take them from any other learner.
 //!
