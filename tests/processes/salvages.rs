@@ -236,3 +236,17 @@ fn organisations_form_a_cluster_from_two_survivors_with_their_options() {
     let record = fs::read_to_string(new.node(0).join("state-machine.toml")).unwrap();
     assert!(record.contains("order_bytes = 0"), "{record}");
 }
+
+#[test]
+fn a_restore_names_the_decrees_that_rest_on_one_backup() {
+    let mut old = Testnet::running(4, ORDERING);
+    append(&old.client(0), RESUME, numbers(0..3)).ok();
+    survive(&mut old, 4, [0, 1]);
+    within(&old, "backup saved-2 --dir node-2").ok();
+    let alone = within(&old, "restore saved-1 --trust-votes --dir alone");
+    let said = &alone.ok().stderr;
+    assert!(said.contains("rest on the word of saved-1 alone"), "{said}");
+    let (new, said) = restore(&old, "saved-0 saved-1 saved-2");
+    assert!(!said.contains("Decrees 1 to"), "{said}");
+    assert_eq!(order(&new), numbers(0..3));
+}

@@ -242,6 +242,11 @@ impl RestoreFlags {
             print_notice!(
                 "Votes for {untrusted} more decrees are left out; --trust-votes takes them."
             );
+            if witnesses >= needed {
+                print_notice!(
+                    "IF A BACKUP IS OLDER THAN THE DISASTER, THOSE MAY HAVE BEEN ACKNOWLEDGED. Restore without it then."
+                );
+            }
         }
         if !self.choose.is_empty() || self.trust_votes && witnesses < needed {
             print_notice!(

@@ -18,6 +18,7 @@
 
 mod announcement;
 mod census;
+pub(crate) mod held_snapshot;
 pub(crate) mod pages;
 pub(crate) mod profile;
 pub(crate) mod reachability;

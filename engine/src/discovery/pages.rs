@@ -9,9 +9,9 @@ use twostep_net::__private::PageSource;
 use twostep_net::pool::Pool;
 use twostep_net::{Address, Transport};
 use twostep_protocol::certificates::prove_birth;
-use twostep_protocol::snapshot::certification;
 
 use super::announcement::{Announcement, SignedAnnouncement};
+use super::held_snapshot::HeldSnapshot;
 use super::profile::{Profile, SignedProfile};
 use crate::configuration::{Configuration, Renewal};
 use crate::message::wire::{self, Bounds};
@@ -36,17 +36,8 @@ pub(crate) struct NodePage {
     pub announcements: Vec<SignedAnnouncement>,
     /// Only learners have one, from release 0.3.0 on.
     pub profile: Option<SignedProfile>,
-    /// The certificate of a snapshot of this epoch, or no bytes. Releases before 0.5.0 lack the field.
-    pub snapshot: Option<Vec<u8>>,
-}
-
-/// What a node shows of the state in its epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShownState {
-    Certified,
-    Uncertified,
-    /// Its release does not tell.
-    Unknown,
+    /// Only from a learner that holds a certified snapshot of this epoch, from release 0.5.0 on.
+    pub snapshot: Option<HeldSnapshot>,
 }
 
 /// What one node has proved.
@@ -62,8 +53,8 @@ pub struct News {
     pub(crate) announcements: Vec<SignedAnnouncement>,
     /// What the node says that it runs.
     pub(crate) profile: Option<Profile>,
-    /// Unverified, as in [`NodePage`].
-    snapshot: Option<Vec<u8>>,
+    /// Whether the node is a learner, and says that it holds a certified snapshot of its epoch.
+    pub(crate) holds_snapshot: bool,
 }
 
 impl News {
@@ -110,29 +101,11 @@ impl News {
         Ok(News {
             profile: profile.and_then(|signed| signed.open(&configuration, renewal.node)),
             births,
+            holds_snapshot: snapshot.is_some_and(|it| it.is_of(&configuration, renewal.node)),
             configuration,
             renewal,
             announcements,
-            snapshot,
         })
-    }
-
-    /// Checks the certificate that the node shows.
-    pub(crate) fn state(&self) -> ShownState {
-        let Some(bytes) = &self.snapshot else {
-            return ShownState::Unknown;
-        };
-        let verifier = certification::verifier(&self.configuration);
-        match wire::decode(bytes, &Pool::new(0), &Bounds::of(&self.configuration)) {
-            Ok(Message::SnapshotCertificate(certificate))
-                if verifier
-                    .prove(&Vec::from_iter(certificate.claims()))
-                    .is_ok() =>
-            {
-                ShownState::Certified
-            }
-            _ => ShownState::Uncertified,
-        }
     }
 
     /// What a node says about itself, if the one that was asked can prove it.

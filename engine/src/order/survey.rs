@@ -18,8 +18,9 @@ pub(crate) struct Survey {
     pub(super) busy: NodeSet,
     /// How long each answer took.
     pub times: Vec<(NodeId, Duration)>,
-    /// After this many answers, the others get only as long again. They may be liars who keep silent.
+    /// After this many answers, the others get only as long again, and `grace`. They may be liars who keep silent.
     pub patient_for: usize,
+    pub grace: Duration,
 }
 
 impl Survey {
@@ -32,6 +33,7 @@ impl Survey {
             times: Vec::new(),
             busy: NodeSet::EMPTY,
             patient_for: usize::MAX,
+            grace: Duration::ZERO,
         };
         survey.ask(links, nodes);
         survey
@@ -111,7 +113,9 @@ impl Survey {
             let now = links.now();
             let is_done = self.collect(now) && is_enough(&self.answers) || self.pending.is_empty();
             let last = self.times.get(self.patient_for.saturating_sub(1));
-            let hurried = last.map_or(until, |(_, took)| self.began_at + *took * 2 + PAUSE);
+            let hurried = last.map_or(until, |(_, took)| {
+                self.began_at + *took * 2 + PAUSE + self.grace
+            });
             if is_done || now >= until.min(hurried) {
                 Progress::Done(is_done || now < until)
             } else {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::NodeId;
+use twostep_engine::types::{NodeId, NodeSet};
 use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::factory::Honest;
 use twostep_sim::scenario::Scenario;
@@ -15,6 +15,13 @@ use crate::lan::{MBIT, MS, SECOND, T0, WITH_LIARS, lan, median_and_longest, pass
 /// Clients, and the open calls of each: from a lone call to more than half the peak.
 const LOADS: [(usize, usize); 4] = [(1, 1), (20, 1), (4, 16), (4, 63)];
 
+/// The bytes of the accomplice's calls, and its pause.
+type Help = (usize, Duration);
+/// 400 KB a second.
+const MANY: Help = (16 << 10, Duration::from_millis(40));
+/// Enough to look busy, in so few decrees that a held retry is not overtaken by a window of them.
+const FEW: Help = (8 << 10, Duration::from_millis(80));
+
 #[derive(Debug)]
 struct Service {
     median: Duration,
@@ -22,8 +29,12 @@ struct Service {
     is_replaced: bool,
 }
 
-/// The calls of this time, after clients have met the liar for 5 s. It leads first. Its accomplice sends 400 KB a second.
-fn under(scenario: Scenario, strategies: &[&'static str], lasting: Duration) -> Service {
+/// The calls of this time, after clients have met the liar for 5 s. It leads first.
+fn under(
+    scenario: Scenario,
+    (strategies, help): (&[&'static str], Help),
+    lasting: Duration,
+) -> Service {
     let model = scenario.model;
     let liars = Vec::from_iter((!strategies.is_empty()).then(|| ByzantineNode::new(0, strategies)));
     let liars = ByzantineNodes::new(liars, 1);
@@ -31,7 +42,7 @@ fn under(scenario: Scenario, strategies: &[&'static str], lasting: Duration) -> 
     world.set_clients_busy(false);
     let mut accomplice = rogue(&mut world);
     let mut help = |world: &mut World<'_>, lasting| {
-        let helped = accomplice.keep_busy(world, (16 << 10, MS * 40), lasting, |_| false);
+        let helped = accomplice.keep_busy(world, help, lasting, |_| false);
         helped.expect("clean");
     };
     help(&mut world, SECOND);
@@ -60,8 +71,8 @@ fn resting(model: FaultModel, (clients, calls): (usize, usize)) -> Scenario {
 #[test]
 fn the_calls_of_an_accomplice_excuse_a_leader_only_for_a_burst() {
     for model in WITH_LIARS {
-        let [burst, longer] =
-            [35, 50].map(|seconds| under(resting(model, LOADS[0]), &["heir"], SECOND * seconds));
+        let [burst, longer] = [35, 60]
+            .map(|seconds| under(resting(model, LOADS[0]), (&["heir"], FEW), SECOND * seconds));
         assert!(
             !burst.is_replaced && longer.is_replaced,
             "{burst:?}, {longer:?}"
@@ -72,14 +83,15 @@ fn the_calls_of_an_accomplice_excuse_a_leader_only_for_a_burst() {
 #[test]
 #[ignore = "slow"]
 fn no_lying_leader_adds_more_than_two_t0_to_the_median_call() {
-    let liars: [&[&str]; 7] = [
-        &["probe-jammer"],
-        &["busy-hoarder"],
-        &["busy-holder"],
-        &["busy-holder", "throttler"],
-        &["learner-delayer"],
-        &["burst-faker"],
-        &["heir"],
+    let liars: [(&[&str], Help); 8] = [
+        (&["probe-jammer"], FEW),
+        (&["busy-hoarder"], FEW),
+        (&["busy-holder"], MANY),
+        (&["busy-holder", "throttler"], MANY),
+        (&["learner-delayer"], FEW),
+        (&["burst-faker"], FEW),
+        (&["heir"], FEW),
+        (&["launderer"], FEW),
     ];
     let mut added = Vec::new();
     for (model, load, is_unequal) in [
@@ -92,14 +104,75 @@ fn no_lying_leader_adds_more_than_two_t0_to_the_median_call() {
         if is_unequal {
             (scenario.links.regions, scenario.links.delay_max_ns) = (true, 10_000_000);
         }
-        let usual = under(scenario.clone(), &[], SECOND * 30).median;
-        for strategies in liars {
-            let service = under(scenario.clone(), strategies, SECOND * 600);
+        let usual = under(scenario.clone(), (&[], FEW), SECOND * 30).median;
+        for liar in liars {
+            let service = under(scenario.clone(), liar, SECOND * 600);
             added.push(service.median.saturating_sub(usual));
         }
     }
     assert!(added.iter().all(|it| *it <= T0 * 2), "{added:?}");
     assert!(added.iter().any(|it| *it > T0), "some liar has an effect");
+}
+
+/// The median call of ten minutes, and for how many seconds node 2 has led. Under each other leader, the accomplice sends
+/// retries that fill the links for one second in four. Under node 2 it sends a part of what they carry, evenly.
+/// With 100 per cent it always fills them.
+fn beside_spikes(strategies: &[&'static str], mbits: usize, per_cent: usize) -> (Duration, u32) {
+    let mut scenario = resting(FaultModel::Lean, LOADS[1]);
+    scenario.links.rate = Some(mbits as u64 * MBIT);
+    let liars = Vec::from_iter((!strategies.is_empty()).then(|| ByzantineNode::new(2, strategies)));
+    let liars = ByzantineNodes::new(liars, 1);
+    let mut world = World::new(scenario, 1, &liars, false);
+    let (mut accomplice, mut led) = (rogue(&mut world), 0);
+    // The leader sends three copies.
+    let capacity = mbits * 1_000_000 / 8 / 3;
+    world.keep_observed();
+    for second in 0..600 {
+        let leader = NodeSet::one(world.leader());
+        if leader.contains(NodeId(2)) && !strategies.is_empty() {
+            led += 1;
+            let help = (capacity * per_cent / 100 / 20, SECOND / 20);
+            let helped = accomplice.keep_busy(&mut world, help, SECOND, |_| false);
+            helped.expect("clean");
+            continue;
+        }
+        for _ in (0..capacity)
+            .step_by(200 << 10)
+            .filter(|_| second % 4 == 0 || per_cent == 100)
+        {
+            accomplice.send(&mut world, leader, true, (1, 200 << 10));
+        }
+        pass(&mut world, SECOND);
+    }
+    let (median, changes) = (median_and_longest(&mut world).0, world.regency_changes());
+    println!(
+        "{strategies:?}, {mbits} Mbit/s, {per_cent} %: {median:?}, led {led} s, {changes} changes"
+    );
+    (median, led)
+}
+
+#[test]
+#[ignore = "slow"]
+fn neither_the_peaks_of_other_leaders_nor_a_hand_over_excuse_a_liar() {
+    for (mbits, per_cent) in [(20, 15), (100, 60)] {
+        let (usual, _) = beside_spikes(&[], mbits, 0);
+        for strategy in ["heir", "launderer"] {
+            let (median, led) = beside_spikes(&[strategy], mbits, per_cent);
+            assert!(
+                median <= usual + T0 * 2 && (30..100).contains(&led),
+                "{strategy}"
+            );
+        }
+    }
+}
+
+/// One bundle fills these links for T0, so each leader is late for all clients, and the liar has an excuse.
+#[test]
+#[ignore = "slow"]
+fn an_excused_liar_is_no_worse_than_a_flood_of_its_accomplice() {
+    let (flooded, _) = beside_spikes(&[], 20, 100);
+    let (median, led) = beside_spikes(&["heir"], 20, 60);
+    assert!(median <= flooded + T0 * 2 && led > 100);
 }
 
 /// The accomplice overloads the links of nodes 0 and 1 with retries, until the liar leads. Then it sends little.
@@ -111,16 +184,16 @@ fn a_liar_inherits_no_excuse_from_a_load_that_has_ended() {
     let liars = ByzantineNodes::new(vec![ByzantineNode::new(2, &["heir"])], 1);
     let mut world = World::new(scenario, 1, &liars, false);
     let mut accomplice = rogue(&mut world);
-    let all = world.configuration().nodes();
     for _ in 0..300 {
         if world.leader() != NodeId(2) {
-            (0..3).for_each(|_| accomplice.send(&mut world, all, true, (1, 200 << 10)));
+            let leader = NodeSet::one(world.leader());
+            (0..6).for_each(|_| accomplice.send(&mut world, leader, true, (1, 200 << 10)));
             pass(&mut world, SECOND);
         }
     }
     assert_eq!(world.leader(), NodeId(2));
     let is_replaced = |world: &World<'_>| world.leader() != NodeId(2);
-    let helped = accomplice.keep_busy(&mut world, (16 << 10, MS * 200), SECOND * 60, is_replaced);
+    let helped = accomplice.keep_busy(&mut world, FEW, SECOND * 60, is_replaced);
     assert_eq!(helped, Ok(true));
 }
 
@@ -129,7 +202,7 @@ fn a_liar_inherits_no_excuse_from_a_load_that_has_ended() {
 fn a_throttled_client_with_many_calls_still_gets_answers() {
     let service = under(
         lan(FaultModel::Lean, 1, 512),
-        &["busy-holder", "throttler"],
+        (&["busy-holder", "throttler"], MANY),
         SECOND * 25,
     );
     assert!(

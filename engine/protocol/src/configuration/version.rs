@@ -112,6 +112,8 @@ rules! {
     Quotas = 5,
     /// A chain that hides appends from its followers refuses them.
     RefusedAppends = 5,
+    /// Learners remain in an epoch that has ended until its state is safe in the next one.
+    SafeState = 5,
 }
 
 /// An epoch needs a newer program.

@@ -21,10 +21,10 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The most bundles that one peer relays and this node verifies.
 const RELAYS_MAX: usize = 128;
 
-/// For how long a useless proposal counts against its sender, for each byte and for each checked signature.
-/// That is about ten times what the checks take.
+/// For how long a useless proposal counts against its sender, for each byte and for each verified bundle.
+/// That is about ten times what the checks of signatures take.
 const USELESS_BYTE: Duration = Duration::from_nanos(10);
-const USELESS_SIGNATURE: Duration = Duration::from_micros(500);
+const USELESS_BUNDLE: Duration = Duration::from_micros(500);
 
 /// How many chunks of this length a node may ask of one peer in which time, with a margin for jitter.
 pub(crate) fn chunk_rate(bytes: usize, interval: Duration) -> (usize, Duration) {
@@ -207,16 +207,16 @@ impl Peers {
         peer.is_some_and(|peer| peer.useless_until <= now + self.interval / 4)
     }
 
-    /// This node has checked a proposal, and has not voted for it.
+    /// This node has checked a proposal, and has kept nothing of it.
     pub(crate) fn on_useless_proposal(
         &mut self,
         node: NodeId,
         bytes: usize,
-        signatures: u64,
+        bundles: u32,
         now: Time,
     ) {
-        let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        let cost = USELESS_BYTE * count(bytes as u64) + USELESS_SIGNATURE * count(signatures);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let cost = USELESS_BYTE * bytes + USELESS_BUNDLE * bundles;
         if let Some(peer) = self.get_mut(node) {
             peer.useless_until = peer.useless_until.max(now) + cost;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::lost_disk::{PromiseRecovery, RejoinPoint};
 use crate::machine::JournalState;
 use crate::machine::signature_counts::SignatureCounts;
-use crate::message::{SnapshotCertificate, Status};
+use crate::message::Status;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::restart::without_disks;
@@ -105,9 +105,9 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     ordering.agreed_time.clocks.wait_for(voted, now)
 }
 
-/// The newest certified snapshot of this epoch, whether this node holds it or not.
-pub fn certified_snapshot(replica: &Replica) -> Option<&SnapshotCertificate> {
-    replica.protocols.transfer.snapshots.certified()
+/// Whether this learner holds a certified snapshot of its epoch.
+pub fn holds_snapshot(replica: &Replica) -> bool {
+    replica.protocols.transfer.snapshots.held() > replica.member.configuration.base()
 }
 
 /// How many decrees this learner has yet to execute, if that number keeps growing.

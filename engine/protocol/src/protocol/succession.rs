@@ -15,10 +15,10 @@
 //! *Late learners.* The first snapshot of the next epoch needs f′+1 correct learners with the state. The certificate of the end shows
 //! that f+1 correct learners have it, but some of them may leave. So until the state is *safe* in the next epoch, a learner that leaves
 //! goes on serving this one, and a late learner goes on catching up. Learners with the state need not wait for that. The state is
-//! safe once 2f+1 learners that stay have the end, or the next epoch has a certified snapshot. Only then a late learner goes on without
+//! safe once 2f+1 learners that stay have the end, or a correct learner of the next epoch holds a certified snapshot. Only then a late learner goes on without
 //! a state, and installs that snapshot.
 //!
-//! With 2f+1 learners the certificate shows only one correct holder, and nobody can tell which. There all nodes wait until the late
+//! With 2f+1 learners the certificate shows only one correct holder, and nobody can tell which. There, and before protocol version 5, all nodes wait until the late
 //! ones have shown no sign of life for 16 T0, and 128 T0 at most. The admins' tool begins no change while such a learner is down.
 //!
 //! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::configuration::Successor;
+use crate::configuration::version::Rule;
 use crate::machine::{EpochEnd, Question, Refusal};
 use crate::message::{Birth, Message};
 use crate::protocol::member::Member;
@@ -81,11 +82,18 @@ impl Ended {
         let holders_min = next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1);
         let nodes = member.configuration.nodes().iter();
         let has_liars = liars > 0 && holders_min > 1;
-        let has_sources = has_liars && member.quorums().pulls_suffice();
+        let stay: NodeSet = member.learners().iter().filter(learns).collect();
+        let members: NodeSet = nodes.filter(|node| roles(node).is_some()).collect();
+        // A learner that goes on in other roles cannot wait, because the next epoch may need its votes.
+        let is_demoted = |node| members.contains(node) && !stay.contains(node);
+        let has_sources = has_liars
+            && member.quorums().pulls_suffice()
+            && Rule::SafeState.holds_in(member.configuration.version())
+            && !member.learners().iter().any(is_demoted);
         let signatures = birth.certificate.signatures.iter();
         Ended {
             since: now,
-            stay: member.learners().iter().filter(learns).collect(),
+            stay,
             // If f grows, learners without a state sign what f+1 of those that stay have signed.
             holders: if has_sources {
                 2 * liars.min(next_f) + 1
@@ -95,7 +103,7 @@ impl Ended {
             has_sources,
             signers: signatures.map(|it| it.learner).collect(),
             holders_min,
-            members: nodes.filter(|node| roles(node).is_some()).collect(),
+            members,
             next_f,
             progress: (0, now),
             heard_at: (has_liars && !has_sources).then_some(now),
@@ -162,7 +170,7 @@ pub(crate) struct Succession {
     /// How the epoch ended, as another node proved it. A node whose journal takes no records needs it.
     shown: Option<Box<Birth>>,
     ended: Option<Ended>,
-    /// The nodes that have begun a later epoch. Once that has a certified snapshot, the host names all nodes.
+    /// The nodes that have begun a later epoch. Once the state is safe there, the host names all nodes.
     ahead: NodeSet,
     /// The nodes that have shown the birth.
     informed: NodeSet,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use twostep_crypto::Identity;
-use twostep_protocol::__private::certified_snapshot;
+use twostep_protocol::__private::holds_snapshot;
 
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
@@ -31,9 +31,9 @@ use crate::types::{NodeId, NodeSet, Party, Time};
 impl Host {
     /// Applies the addresses and births that discovery has learned from nodes without a link.
     pub(super) fn discover(&mut self, links: &mut impl Links, now: Time) {
-        let certified = self.machine.replica().and_then(certified_snapshot);
-        if let Some((discovery, certificate)) = self.discovery.as_mut().zip(certified) {
-            discovery.show_snapshot(certificate);
+        let holds = self.machine.replica().is_some_and(holds_snapshot);
+        if let Some(discovery) = self.discovery.as_mut().filter(|_| holds) {
+            discovery.show_snapshot();
         }
         let misses = |replica: &Replica| !replica.readiness(now).missing.is_empty();
         let is_missing = || self.machine.replica().is_some_and(misses);
@@ -67,7 +67,7 @@ impl Host {
         }
     }
 
-    /// A later epoch has a certified state. So the replica waits for no node of this epoch.
+    /// A correct learner of a later epoch holds a certified state. So the replica waits for no node of this epoch.
     pub fn on_state_safe(&mut self, links: &mut impl Links, now: Time) {
         for node in self.identification.cluster.configuration.nodes().iter() {
             self.step(links, now, Input::Ahead(node));

@@ -10,13 +10,14 @@ use twostep_net::{Address, WakeUp};
 use super::listening::LinkDirectory;
 use super::prober::Prober;
 use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
+use crate::discovery::held_snapshot::HeldSnapshot;
 use crate::discovery::pages::{
-    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, ShownState, encode_birth,
+    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth,
 };
 use crate::discovery::profile::Profile;
 use crate::discovery::{Announcement, Discovery, News, SignedAnnouncement};
 use crate::execution::epoch_plan::PlannedSuccessor;
-use crate::message::{Birth, Message, SnapshotCertificate, wire};
+use crate::message::Birth;
 use crate::node::setup::cluster::ClusterFile;
 use crate::platform;
 use crate::types::{NodeId, NodeSet, Time};
@@ -33,10 +34,9 @@ pub(crate) struct NodeDiscovery {
     profile: Profile,
     /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
-    /// The certificate that it shows to the nodes of the epoch before. Empty until there is one.
-    snapshot: Vec<u8>,
-    /// The nodes of the next epoch whose release shows no such certificate.
-    ahead_untold: NodeSet,
+    holds_snapshot: bool,
+    /// The learners of the next epoch that say the same.
+    later_holders: NodeSet,
     poll_at: Time,
     prober: Prober,
 }
@@ -46,7 +46,7 @@ pub(crate) struct NodeDiscovery {
 pub(crate) struct Discovered {
     /// Nodes that are ahead, and the birth that each showed.
     pub ahead: Vec<(NodeId, Birth)>,
-    /// Whether a later epoch has a certified state, so that it needs nothing more from this one.
+    /// Whether a correct learner of a later epoch has a certified state, so that it needs nothing more from this one.
     pub is_state_safe: bool,
     /// All addresses, if one has changed.
     pub addresses: Option<Vec<(NodeId, Address)>>,
@@ -96,8 +96,8 @@ impl NodeDiscovery {
             own,
             profile,
             uninformed: NodeSet::default(),
-            snapshot: Vec::new(),
-            ahead_untold: NodeSet::EMPTY,
+            holds_snapshot: false,
+            later_holders: NodeSet::EMPTY,
             poll_at: Time(0),
         };
         made.enter(present, births, identity);
@@ -113,8 +113,8 @@ impl NodeDiscovery {
         }
         self.configuration = Arc::clone(&present.configuration);
         self.identity = Arc::clone(identity);
-        self.snapshot.clear();
-        self.ahead_untold = NodeSet::EMPTY;
+        self.holds_snapshot = false;
+        self.later_holders = NodeSet::EMPTY;
         if self.own.address.is_some() {
             self.uninformed = present.configuration.nodes();
             self.uninformed.remove(self.own.node);
@@ -124,11 +124,9 @@ impl NodeDiscovery {
         self.publish();
     }
 
-    /// The present epoch has this certified snapshot.
-    pub fn show_snapshot(&mut self, certificate: &SnapshotCertificate) {
-        if self.snapshot.is_empty() {
-            let message = Message::SnapshotCertificate(certificate.clone());
-            wire::encode(&message, &mut self.snapshot);
+    /// This learner holds a certified snapshot of the present epoch.
+    pub fn show_snapshot(&mut self) {
+        if !std::mem::replace(&mut self.holds_snapshot, true) {
             self.publish();
         }
     }
@@ -165,16 +163,11 @@ impl NodeDiscovery {
 
     fn shows_safe_state(&mut self, news: &News) -> bool {
         match news.births.len() {
-            0 => false,
-            1 => match news.state() {
-                ShownState::Certified => true,
-                ShownState::Uncertified => false,
-                // Nodes of such a release leave their epoch by a timer, so waiting for them would never end.
-                ShownState::Unknown => {
-                    self.ahead_untold.insert(news.renewal.node);
-                    self.ahead_untold.len() > self.configuration.f()
-                }
-            },
+            1 if news.holds_snapshot => {
+                self.later_holders.insert(news.renewal.node);
+                self.later_holders.len() > news.configuration.f()
+            }
+            0 | 1 => false,
             // Learners with the state have signed the end of the next epoch.
             _ => true,
         }
@@ -211,7 +204,8 @@ impl NodeDiscovery {
             announcements: self.discovery.announcements().values().cloned().collect(),
             profile: (present.learners().contains(me))
                 .then(|| self.profile.sign(present, me, &self.identity)),
-            snapshot: Some(self.snapshot.clone()),
+            snapshot: (self.holds_snapshot)
+                .then(|| HeldSnapshot::sign(present, me, &self.identity)),
         };
         let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
         self.directory.pages.set(NODE_PAGE, page);

@@ -6,8 +6,8 @@
 //!                 ─── 2. decrees ────►│ from the quickest learners that have them, into one part
 //! ```
 //!
-//! A round waits for the last f learners only if the round before has fetched nothing. So a liar that keeps silent, or
-//! claims decrees that nobody has, does not hold up what correct learners can send.
+//! Only each second round waits for the last f learners. So a liar that keeps silent, or claims decrees that nobody has,
+//! does not hold up what correct learners can send.
 //!
 //! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
 //! [`RepairPace`] leaves most of the machine to the clients.
@@ -37,12 +37,12 @@ use crate::order::decrees::Agreed;
 use crate::order::fetcher::{Bounds, Fetcher};
 use crate::order::holdings::{Holdings, even_ranges};
 use crate::order::inquiry::Inquiry;
-use crate::order::links::{Asked, Timeout, drive};
+use crate::order::links::{Asked, Links, Timeout, drive};
 use crate::order::messages::Answer;
 use crate::order::read_certificate;
 use crate::order::summaries::Summaries;
 use crate::order::survey::{Survey, bytes_of};
-use crate::types::{Digest, NodeId, NodeSet};
+use crate::types::{Digest, NodeId, NodeSet, Time};
 
 /// The pause between two searches for gaps. It doubles after each round that fails to fetch any.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -72,6 +72,8 @@ struct Repair<'a> {
     is_patient: bool,
     /// The learners that have claimed a decree and not sent it, since the order was last whole.
     withholding: NodeSet,
+    /// When the work on the present span began.
+    span_began: Time,
 }
 
 pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
@@ -85,6 +87,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         pace: RepairPace::default(),
         is_patient: false,
         withholding: NodeSet::EMPTY,
+        span_began: Time(0),
     };
     let mut pause = PAUSE_MIN;
     let mut is_failing = false;
@@ -115,7 +118,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
             (true, false) => pause,
             (false, _) => PAUSE_MIN,
         };
-        repair.is_patient = is_stuck && !repair.is_patient;
+        repair.is_patient = !wanted.is_empty() && !repair.is_patient;
         if wanted.is_empty() {
             repair.withholding = NodeSet::EMPTY;
         }
@@ -184,6 +187,7 @@ impl Repair<'_> {
             if below <= oldest {
                 return Ok(());
             }
+            self.span_began = self.upkeep.now();
             let span = self.agree(oldest..below).await;
             if !span.decrees.is_empty() {
                 self.fetch(&span, is_below_floor).await?;
@@ -369,6 +373,8 @@ impl Repair<'_> {
         let asked = Asked::Inquiry(Inquiry::Certificates { from, below });
         let mut survey = Survey::new(links, self.peers, asked);
         survey.patient_for = self.patient_for();
+        // Nothing asks for them again, and a learner that has sent the decrees answers within their time.
+        survey.grace = links.now().since(self.span_began);
         let every = epoch.limits().checkpoint_every;
         let quorum = epoch.quorums().reply;
         let due = (from.div_ceil(every)..below.div_ceil(every)).map(|number| number * every);

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use twostep_engine::machine::To;
-use twostep_engine::message::Message;
-use twostep_engine::types::{NodeId, NodeSet, Party, Time};
+use twostep_engine::message::{HandOver, Message};
+use twostep_engine::types::{NodeId, NodeSet, Party, Regency, Time};
 
 use super::replica::{Context, Delayed};
-use super::{ACCOMPLICE, Strategy};
+use super::{ACCOMPLICE, Every, Strategy};
 
 /// Eight intervals of the default length.
 const PERIOD_NS: u64 = 4_000_000_000;
@@ -50,10 +50,45 @@ impl<const PER_CENT: u32> Strategy for SeemsBusy<PER_CENT> {
     }
 }
 
-/// It serves its accomplice at once. In 11 of 65 periods it holds other calls until the period ends, and otherwise
-/// each retry for 0.9·T0.
+/// A leader that serves its accomplice at once. It holds other calls only while that makes it look busy.
 #[derive(Default)]
-pub(super) struct BurstFaker;
+struct Cover {
+    /// The first and the last call of the accomplice.
+    helped: Option<(Time, Time)>,
+}
+
+impl Cover {
+    /// `held` gets whether the bundle is a retry. Returns false if it holds the message.
+    fn hold_others(
+        &mut self,
+        (from, message): (Party, &Message<'_>),
+        ctx: &mut Context<'_>,
+        held: impl FnOnce(bool) -> Duration,
+    ) -> bool {
+        let (&Message::Submit { retry, bundle }, true) = (message, ctx.node.leads()) else {
+            return true;
+        };
+        let (now, t0) = (ctx.now, ctx.node.t0);
+        self.helped.take_if(|(_, last)| now.since(*last) > t0 * 4);
+        if is_of_accomplice(bundle, ctx) {
+            self.helped.get_or_insert((now, now)).1 = now;
+            return true;
+        }
+        if self
+            .helped
+            .is_none_or(|(first, _)| now.since(first) < t0 * 8)
+        {
+            return true;
+        }
+        let bundle = bundle.to_vec();
+        ctx.deliver_at(now + held(retry), from, Delayed::Submit { retry, bundle });
+        false
+    }
+}
+
+/// In 11 of 65 periods it holds calls for up to a period, and otherwise each retry for 0.9·T0.
+#[derive(Default)]
+pub(super) struct BurstFaker(Cover);
 
 impl Strategy for BurstFaker {
     fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
@@ -61,41 +96,58 @@ impl Strategy for BurstFaker {
         // Late periods harm most if they are apart, because clients pause after each.
         let (period, within) = (now.0 / PERIOD_NS, now.0 % PERIOD_NS);
         let is_late = (period % 65).is_multiple_of(6);
-        hold_others(from, message, ctx, |retry| match retry {
-            _ if is_late => Duration::from_nanos(PERIOD_NS - within),
-            true => t0 * 9 / 10,
-            false => t0 * 7,
-        })
+        self.0
+            .hold_others((from, message), ctx, |retry| match retry {
+                _ if is_late => Duration::from_nanos(PERIOD_NS - within),
+                true => t0 * 9 / 10,
+                false => t0 * 7,
+            })
     }
 }
 
-/// It serves its accomplice at once, and holds each other call for eight T0. The accomplice has made earlier leaders slow.
+/// It holds each call for four T0. The accomplice has made earlier leaders as slow.
 #[derive(Default)]
-pub(super) struct Heir;
+pub(super) struct Heir(Cover);
 
 impl Strategy for Heir {
     fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
-        let held = ctx.node.t0 * 8;
-        hold_others(from, message, ctx, |_| held)
+        let held = ctx.node.t0 * 4;
+        self.0.hold_others((from, message), ctx, |_| held)
     }
 }
 
-/// As leader: holds a bundle that is not the accomplice's. `held` gets whether it is a retry. Returns false if it does.
-fn hold_others(
-    from: Party,
-    message: &Message<'_>,
-    ctx: &mut Context<'_>,
-    held: impl FnOnce(bool) -> Duration,
-) -> bool {
-    let (&Message::Submit { retry, bundle }, true) = (message, ctx.node.leads()) else {
-        return true;
-    };
-    if is_of_accomplice(bundle, ctx) {
-        return true;
+/// It holds calls as [`Heir`] does, for ten periods. Then it hands the lead and those periods to the proposer before it,
+/// so that a short burst deposes that one, and it leads again.
+#[derive(Default)]
+pub(super) struct Launderer {
+    /// Its regency, and since when it leads.
+    leads: Option<(Regency, Time)>,
+    hand_overs: Every,
+    holder: Heir,
+}
+
+impl Launderer {
+    fn is_done(&self, now: Time) -> bool {
+        self.leads
+            .is_some_and(|(_, since)| now.since(since) >= Duration::from_nanos(10 * PERIOD_NS))
     }
-    let (at, bundle) = (ctx.now + held(retry), bundle.to_vec());
-    ctx.deliver_at(at, from, Delayed::Submit { retry, bundle });
-    false
+}
+
+impl Strategy for Launderer {
+    fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
+        self.is_done(ctx.now) || self.holder.on_receive(from, message, ctx)
+    }
+
+    fn tick(&mut self, ctx: &mut Context<'_>) {
+        let from = ctx.node.regency;
+        let known = self.leads.filter(|(regency, _)| *regency == from);
+        self.leads = ctx.node.leads().then(|| known.unwrap_or((from, ctx.now)));
+        if self.is_done(ctx.now) && self.hand_overs.due(ctx.now, ctx.node.t0) {
+            let to = Regency(from.0 + ctx.node.configuration.proposers().len() as u64 - 1);
+            let signed = ctx.node.sign(HandOver { from, to });
+            ctx.lie(ctx.node.proposers(), &Message::HandOver(signed));
+        }
+    }
 }
 
 pub(super) fn is_of_accomplice(bundle: &[u8], ctx: &Context<'_>) -> bool {

@@ -50,7 +50,8 @@
 //! | `learner-delayer` | proposer | keeps all correct learners but one behind | a retry waits until n_l − f learners have it (4) |
 //! | `probe-jammer` | proposer | fills the links of the others while it holds retries | late periods count, whatever the others measure (4) |
 //! | `burst-faker` | proposer | beside a lying client, holds all calls in as many periods as pass for a burst | most periods must be prompt (4) |
-//! | `heir` | proposer | holds calls for as long as a lying client has made earlier leaders need | records are per client, and shrink with the load (4) |
+//! | `heir` | proposer | holds calls for as long as a lying client has made earlier leaders need | records are per client, hold means, and shrink with the load (4) |
+//! | `launderer` | proposer | hands its late periods to the proposer before it, and leads again after that one | a leader keeps its late periods (4) |
 //! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
 //! | `replaying-censor` | proposer | orders the old bundles of one client, and none of its new ones | proposers time one retry of that client (gate.md) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
@@ -98,7 +99,7 @@ use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
 use self::endorsing::{FalseEndorser, VerdictForger};
-use self::excusing::{BurstFaker, Heir, LearnerDelayer, SeemsBusy, Throttler};
+use self::excusing::{BurstFaker, Heir, Launderer, LearnerDelayer, SeemsBusy, Throttler};
 use self::favouring::Favourer;
 use self::gaps::{GapLeaver, VoteClaimer};
 use self::holding::CallHolder;
@@ -211,6 +212,7 @@ const DIRECTED: &[Entry] = &[
     entry("probe-jammer", proposer, make::<ProbeJammer>),
     entry("burst-faker", proposer, make::<BurstFaker>),
     entry("heir", proposer, make::<Heir>),
+    entry("launderer", proposer, make::<Launderer>),
     entry("throttler", proposer, make::<Throttler>),
     entry("replaying-censor", proposer, make::<ReplayingCensor>),
 ];

@@ -92,8 +92,11 @@ impl Mix {
         if wanted.is_none() && !has_scheme && delays {
             scenario.add_slow_sources(roles);
         }
-        scenario.draw_version(&mut Random::fork(seed, "mix versions"));
-        scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
+        // Earlier versions end an epoch by a timer.
+        if !scenario.strands_a_learner() {
+            scenario.draw_version(&mut Random::fork(seed, "mix versions"));
+            scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
+        }
         scenario.mix_corruption(roles, &mut Random::fork(seed, "mix corruption"));
         scenario.mix_clients(seed);
         if wanted.is_none() && !has_scheme && !full {

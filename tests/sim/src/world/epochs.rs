@@ -191,15 +191,20 @@ impl World<'_> {
         is_stranded
     }
 
-    /// Whether a node that sends a birth has pages that show a certified state after the epoch of `node`.
+    /// Whether a birth makes `node` read pages that show a certified state after its epoch. Liars show one at once.
     pub(super) fn shows_safe_state(&self, from: End, node: NodeId, bytes: &Body) -> bool {
         let own = self.nodes[node].epoch;
         let (End::Node(from), Some(next)) = (from, self.epochs.clusters.get(own + 1)) else {
             return false;
         };
-        let other = &self.nodes[from];
+        let holds = |learner: &NodeId| {
+            let other = &self.nodes[*learner];
+            let is_held = other.certified_snapshot > next.base() && !other.lacks_state;
+            other.is_up && other.epoch > own && (is_held || self.byzantine.contains(*learner))
+        };
         wire::shows_birth(bytes)
-            && (other.epoch > own + 1 || other.certified_snapshot > next.base())
+            && (self.nodes[from].epoch > own + 1
+                || next.learners().iter().filter(holds).count() > next.f())
     }
 
     pub(super) fn on_state_safe(&mut self, node: NodeId) -> Result<(), Finding> {

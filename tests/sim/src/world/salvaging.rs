@@ -22,7 +22,7 @@ use twostep_engine::clients::{Admins, ClientDirectory};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::disk::folder::DiskFolder;
 use twostep_engine::execution::notes::ExecutedDecree;
-use twostep_engine::node::backup::{BACKUP_FOLDER, BackupError};
+use twostep_engine::node::backup::BACKUP_FOLDER;
 use twostep_engine::node::{ClusterFile, NodeOptions};
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{Decree, NodeId};
@@ -46,8 +46,7 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 pub(super) struct Disaster {
     random: Random,
-    /// Draws the false backup.
-    lies: Random,
+    seed: u64,
     /// It comes right after this many calls have their answers.
     at: u64,
     /// For how many more answers it waits for one of which the survivors have only votes.
@@ -70,7 +69,7 @@ impl Disaster {
             patience: *random.pick(&[0, 50]),
             epoch: *random.pick(&[None, Some(1), Some(2)]),
             random,
-            lies: Random::fork(seed, "lying backup"),
+            seed,
         })
     }
 }
@@ -99,16 +98,8 @@ impl World<'_> {
             self.disaster = Some(disaster);
             return Ok(());
         };
-        let mut lies = disaster.lies;
-        let sound = self
-            .draw_sound_nodes(&mut lies)
-            .expect("there are survivors");
-        self.salvage_beside_a_liar(&sound, lies).or_else(|why| {
-            found(
-                Property::Durability,
-                format!("the salvage of n − f of {sound:?}: {why}"),
-            )
-        })?;
+        self.salvage_beside_a_liar(disaster.seed)
+            .or_else(|why| found(Property::Durability, why))?;
         self.salvage(&survivors, disaster.random).or_else(|why| {
             found(
                 Property::Durability,
@@ -214,7 +205,10 @@ impl World<'_> {
                 return Err(fault.to_string().into());
             }
             let salvage = match Salvage::settle(sources, &choices) {
-                Err(BackupError::NoSnapshot(_)) if self.were_behind(survivors, Decree::NONE) => {
+                Err(why)
+                    if why.to_string().contains("certified snapshot")
+                        && self.were_behind(survivors, Decree::NONE) =>
+                {
                     return Ok(None);
                 }
                 // The manual's advice after a lying client or learner has spoilt a signature.

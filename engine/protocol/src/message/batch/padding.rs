@@ -73,3 +73,61 @@ impl AuthenticatorBound {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_crypto::MacKey;
+
+    use super::*;
+    use crate::configuration::Admission;
+    use crate::message::batch::Malformed;
+    use crate::protocol::testing;
+
+    /// The batch with this many more tags in its only bundle.
+    fn padded(batch: &Batch, tags: usize, configuration: &Configuration) -> Batch {
+        let mut body = batch.body().to_vec();
+        let at = BODY_HEADER + BUNDLE_HEADER - size_of::<u16>();
+        let length = body[at..].first_chunk_mut().unwrap();
+        let more = u16::try_from(tags * TAG_BYTES).unwrap();
+        *length = (u16::from_le_bytes(*length) + more).to_le_bytes();
+        body.resize(body.len() + usize::from(more), 0);
+        parse(body, configuration)
+    }
+
+    fn parse(body: Vec<u8>, configuration: &Configuration) -> Batch {
+        let (scope, limits) = (configuration.scope(), configuration.limits());
+        let parsed = Batch::parse(Body::from_vec(body), &scope, limits, |_, _| {
+            Ok::<(), Malformed>(())
+        });
+        parsed.expect("stored padding still opens")
+    }
+
+    #[test]
+    fn padding_goes_and_the_value_and_a_signature_stay() {
+        let client = testing::client();
+        let id = client.public().client_id();
+        for configuration in [testing::four_lean(), testing::six(Admission::Mac)] {
+            let (scope, bound) = (
+                configuration.scope(),
+                AuthenticatorBound::of(&configuration),
+            );
+            let is_lean = configuration.model() == FaultModel::Lean;
+            let keys = vec![MacKey::from_bytes([1; 32]); configuration.voting().len()];
+            let bundle = testing::bundle(&scope, id, [testing::request(1)], |writer| {
+                match is_lean {
+                    true => writer.finish_signed_in(FaultModel::Lean, &scope, &client, &keys),
+                    false => writer.finish_mac(&scope, &keys),
+                };
+            });
+            let batch = testing::batch(&scope, &[bundle]);
+            assert_eq!(bound.trim(batch.clone()).body()[..], batch.body()[..]);
+            for tags in [1, 4000] {
+                let trimmed = bound.trim(padded(&batch, tags, &configuration));
+                let without_tags = batch.body().len() - keys.len() * TAG_BYTES;
+                assert_eq!(trimmed.body().len(), without_tags);
+                let read = parse(trimmed.body().to_vec(), &configuration);
+                assert_eq!(read.value(), batch.value());
+            }
+        }
+    }
+}

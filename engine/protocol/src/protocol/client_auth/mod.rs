@@ -168,12 +168,17 @@ impl ClientAuth {
     }
 
     /// Keeps a proposal for which the acceptor would vote if all of its bundles were authentic.
-    pub fn keep_unverified(&mut self, proposal: Proposal, turn: &mut Turn<'_>) {
+    ///
+    /// Returns whether it is the first one that is kept for its decree and regency.
+    pub fn keep_unverified(&mut self, proposal: Proposal, turn: &mut Turn<'_>) -> bool {
         let (regency, decree, member) = (proposal.regency, proposal.decree, turn.member);
         // In mode `lean` all bundles are signed: nobody can verify what this node cannot.
         if member.configuration.admission() == Admission::Link || member.is_lean() {
-            return;
+            return false;
         }
+        let is_first = self
+            .get(decree)
+            .is_none_or(|kept| kept.proposal.regency < regency);
         let mut proposal = UnverifiedProposal::new(proposal, member.quorums().vouch);
         verify(&mut proposal, member);
         turn.observe(Event::Unverified { regency, decree });
@@ -183,6 +188,7 @@ impl ClientAuth {
             self.open += 1;
         }
         self.send_nacks(decree, turn);
+        is_first
     }
 
     /// The acceptor voted for a decree, so it needs no unverified proposal for it.

@@ -182,7 +182,7 @@ impl Ordering {
             self.acks.take(turn.member.me, decree);
             self.ack_progress
                 .on_learned(decree, learned.batch.body().len());
-            self.learned_bytes += learned.batch.bundles_len() as u64;
+            self.learned_bytes.add(learned.batch.bundles_len());
             let checkpoint = decree.0.is_multiple_of(limits.checkpoint_every);
             if self.execution.diverged.is_some() {
                 self.skip_execution(decree, checkpoint.then_some(chain), turn);

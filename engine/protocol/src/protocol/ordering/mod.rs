@@ -63,7 +63,7 @@ use crate::protocol::member::Member;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::ReceivedProposal;
 use crate::protocol::window::Window;
-use crate::types::{Decree, NodeId, NodeSet, Regency, Time, Timestamp, Value, earlier};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Time, Timestamp, Value, earlier};
 
 #[doc(hidden)]
 pub use crate::protocol::window;
@@ -81,6 +81,20 @@ pub enum DiskHistory {
     LostDisk,
     /// It had lost its disk, and now knows enough to keep any promise that it may have made.
     Rejoined,
+}
+
+/// The bytes of the bundles in some decrees, and in the largest of them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LearnedBytes {
+    pub total: u64,
+    pub largest: u64,
+}
+
+impl LearnedBytes {
+    fn add(&mut self, bytes: usize) {
+        self.total += bytes as u64;
+        self.largest = self.largest.max(bytes as u64);
+    }
 }
 
 pub(crate) struct Ordering {
@@ -112,8 +126,10 @@ pub(crate) struct Ordering {
     pub is_near: bool,
     /// The nodes to which a message costs more than its delay. Empty unless they make a quorum.
     pub adjacent: NodeSet,
-    /// The bytes of all bundles that this node has learned since its start.
-    pub learned_bytes: u64,
+    /// Whoever judges the leader takes them.
+    pub learned_bytes: LearnedBytes,
+    /// Those of the proposal that is being checked. The memory is reused.
+    bundle_digests: Vec<Digest>,
     pub acks: Acks,
     ack_progress: AckProgress,
     pub agreed_time: AgreedTime,
@@ -159,7 +175,8 @@ impl Ordering {
             routes: reply_routes::ReplyRoutes::default(),
             is_near: false,
             adjacent: NodeSet::EMPTY,
-            learned_bytes: 0,
+            learned_bytes: LearnedBytes::default(),
+            bundle_digests: Vec::new(),
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),
             agreed_time: AgreedTime::new(configuration),

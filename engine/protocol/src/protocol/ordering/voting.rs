@@ -24,6 +24,15 @@ struct Uses {
     wanted: bool,
 }
 
+/// What a proposal has made this node check.
+#[derive(Default)]
+struct Cost {
+    bytes: usize,
+    bundles: u32,
+    /// Whether it has brought a vote or a body, as at most one proposal for each decree does.
+    is_useful: bool,
+}
+
 impl Ordering {
     /// A leader proposes. The acceptor judges the vote before it looks at the body.
     pub fn on_propose(
@@ -79,41 +88,45 @@ impl Ordering {
             if !turn.peers.may_read_proposal(from, turn.now) {
                 return Err(Refusal::Share);
             }
-            let (bytes, checked) = (proposal.body.len(), turn.member.verifier.checked().bundles);
             let uses = Uses {
                 votes,
                 verifies,
                 wanted,
             };
-            let taken = self.take_proposal(proposal, uses, auth, turn);
-            if taken != Ok(true) {
-                let signatures = turn.member.verifier.checked().bundles - checked;
+            let mut cost = Cost {
+                bytes: proposal.body.len(),
+                ..Cost::default()
+            };
+            let taken = self.take_proposal(proposal, (uses, &mut cost), auth, turn);
+            if !cost.is_useful {
                 turn.peers
-                    .on_useless_proposal(from, bytes, signatures, turn.now);
+                    .on_useless_proposal(from, cost.bytes, cost.bundles, turn.now);
             }
             taken?;
         }
         decision.map_or(Ok(()), |decision| decision.map(drop))
     }
 
-    /// Checks a proposal, the cheap things first. Returns whether this node has used its body.
+    /// Checks a proposal, the cheap things first.
     fn take_proposal(
         &mut self,
         proposal: ReceivedProposal,
-        Uses {
+        (uses, cost): (Uses, &mut Cost),
+        auth: &mut ClientAuth,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let Uses {
             votes,
             verifies,
             wanted,
-        }: Uses,
-        auth: &mut ClientAuth,
-        turn: &mut Turn<'_>,
-    ) -> Result<bool, Refusal> {
+        } = uses;
         let (member, vote) = (turn.member, proposal.vote);
         let seal = proposal.seal.map(|seal| *seal);
         if votes && !member.is_genuine(vote, seal) {
             return Err(Refusal::BadSeal);
         }
-        let mut digests = Vec::new();
+        let digests = &mut self.bundle_digests;
+        digests.clear();
         let (batch, authentic) = match proposal.checked {
             Some(CheckedBatch { batch, authentic }) if authentic.is_some() || !verifies => {
                 (batch, authentic)
@@ -133,22 +146,25 @@ impl Ordering {
         let authentic = match authentic {
             _ if !verifies => Ok(()),
             Some(authentic) => authentic,
-            None => verify(&batch, &digests, member),
+            None => verify(&batch, &self.bundle_digests, member),
         };
+        cost.bundles = if verifies { batch.len() } else { 0 };
         // A learner executes what is decided, even if this node cannot verify it. In mode
         // `lean` a node vouches for each body that it holds, so it fetches the others
         // (`vouching`).
         let keeps = wanted && (!member.is_lean() || authentic.is_ok());
         if keeps {
+            cost.is_useful = true;
             self.keep_body(vote.decree, batch.clone(), turn);
         }
         if !votes {
-            return Ok(keeps);
+            return Ok(());
         }
         let mut proposal = Proposal::new(vote.regency, vote.decree, batch);
         proposal.seal = seal;
         if let Err(why) = authentic {
-            auth.keep_unverified(proposal, turn);
+            // A client may have spoilt its tags, and the leader cannot know that.
+            cost.is_useful |= auth.keep_unverified(proposal, turn);
             return Err(why);
         }
         if is_early {
@@ -156,7 +172,8 @@ impl Ordering {
         }
         auth.drop_unverified(vote.decree);
         self.vote(proposal, turn);
-        Ok(true)
+        cost.is_useful = true;
+        Ok(())
     }
 
     /// Why no body could make this node vote, if the leader is to blame.
@@ -391,13 +408,15 @@ fn verify(batch: &Batch, digests: &[Digest], member: &Member) -> Result<(), Refu
 #[cfg(test)]
 mod tests {
     use twostep_crypto::MacKey;
+    use twostep_net::pool::Body;
 
     use super::*;
     use crate::configuration::{Admission, Limits};
+    use crate::message::batch::Malformed;
     use crate::protocol::Replica;
     use crate::protocol::testing::{self, Effect, TestNode};
     use crate::quorum::FaultModel;
-    use crate::types::Regency;
+    use crate::types::{Regency, Time};
 
     #[test]
     fn in_mode_crash_a_value_with_a_bad_tag_needs_no_second_attestation() {
@@ -426,5 +445,75 @@ mod tests {
         assert_eq!(node.take_notes().0, Some(Regency(0)));
         node.receive(2, again.message());
         assert_eq!(node.take_notes(), (Some(Regency(2)), vec![]));
+    }
+
+    /// Node 1 of six, which notes its votes, and a batch of signed bundles.
+    fn acceptor_and_batch(bundles: u64) -> (TestNode<Vec<Decree>>, Batch) {
+        let node = TestNode::one_of_six(1, Admission::Signed, |voted: &mut Vec<_>, effect| {
+            if let Effect::Send(_, Message::Accepted { decree, .. }) = effect {
+                voted.push(*decree);
+            }
+        });
+        let (scope, client) = (testing::six(Admission::Signed).scope(), testing::client());
+        let signed = |seq| {
+            let id = client.public().client_id();
+            testing::bundle(&scope, id, [testing::request(seq)], |writer| {
+                writer.finish_signed(&scope, client.signing());
+            })
+        };
+        let bundles = Vec::from_iter((1..=bundles).map(signed));
+        (node, testing::batch(&scope, &bundles))
+    }
+
+    fn with_bad_signature(batch: &Batch) -> Batch {
+        let configuration = testing::six(Admission::Signed);
+        let mut body = batch.body().to_vec();
+        body[batch.body().len() - 20] ^= 1;
+        let (scope, limits) = (configuration.scope(), configuration.limits());
+        Batch::parse(Body::from_vec(body), &scope, limits, |_, _| {
+            Ok::<(), Malformed>(())
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn a_body_of_another_value_costs_no_signature() {
+        let (mut node, batch) = acceptor_and_batch(4);
+        let (_, other) = acceptor_and_batch(5);
+        let message = Message::Propose {
+            regency: Regency(0),
+            decree: Decree(1),
+            value: other.value(),
+            seal: None,
+            body: batch.body().clone(),
+        };
+        node.receive(0, message);
+        assert_eq!(node.take_notes(), (vec![], vec![Refusal::WrongBody]));
+        assert_eq!(node.replica.member.verifier.checked().bundles, 0);
+    }
+
+    #[test]
+    fn refused_proposals_have_a_budget_and_proposals_with_votes_have_none() {
+        let (mut node, batch) = acceptor_and_batch(100);
+        let propose = |node: &mut TestNode<_>, decree, batch: &Batch| {
+            node.receive(
+                0,
+                Proposal::new(Regency(0), Decree(decree), batch.clone()).message(),
+            );
+            node.take_notes()
+        };
+        for decree in 1..=20 {
+            assert_eq!(
+                propose(&mut node, decree, &batch),
+                (vec![Decree(decree)], vec![])
+            );
+        }
+        let spoilt = |count| with_bad_signature(&acceptor_and_batch(count).1);
+        let refusals = (100..120).flat_map(|count| propose(&mut node, 21, &spoilt(count)).1);
+        let refusals = Vec::from_iter(refusals);
+        assert_eq!(refusals[0], Refusal::Unauthentic);
+        assert_eq!(refusals[6..], [Refusal::Share; 14]);
+        node.now = Time(node.now.0 + 1_000_000_000);
+        assert_eq!(propose(&mut node, 22, &batch).0.len(), 1);
     }
 }

@@ -6,7 +6,7 @@
 //! | a bundle arrives | it waits behind those of its client, if these take less room than is free |
 //! | a tracked retry arrives | the same, in a queue and a room of its own: the other proposers judge a leader by them |
 //! | a decree has room | the client that was served least, by cost, is next; its retries go first |
-//! | retries are urgent | they go before the bundles of all clients, the oldest first |
+//! | retries are urgent | they go before the bundles of all clients, and their clients take turns |
 //! | the next bundle would exceed its client's credit | the client waits, with its retries, until the gate has metered enough; one bundle may always go alone |
 //! | the next bundle would exceed its client's share (`shares`) | the client is passed over, except for tracked retries, until f+1 learners acknowledge more |
 //!
@@ -243,16 +243,14 @@ impl WaitingBundles {
         })
     }
 
-    /// The client with the oldest tracked retry, while these are urgent.
+    /// The first client with a tracked retry, while these are urgent. If the oldest retry went first, one client's
+    /// backlog would make all others late, and so excuse a lying successor.
     fn urgent_turn(&self) -> Option<ClientId> {
         if !self.retries_first || self.sizes[RETRIES].bundles == 0 {
             return None;
         }
-        let retries = self.turns.iter().filter_map(|(place, id)| {
-            let retry = self.clients[id].queues[RETRIES].waiting.front()?;
-            Some((retry.since, place, *id))
-        });
-        retries.min().map(|(.., id)| id)
+        let mut clients = self.turns.iter().map(|(_, id)| *id);
+        clients.find(|id| self.clients[id].queues[RETRIES].size.bundles > 0)
     }
 
     pub fn set_credit(&mut self, id: ClientId, bytes: u64) {

@@ -225,7 +225,7 @@ impl RegencyChange {
     /// Judges the leader at the end of each turn.
     pub fn watch_leader(
         &mut self,
-        ordering: &Ordering,
+        ordering: &mut Ordering,
         auth: &mut ClientAuth,
         trips: RecentRoundTrips,
         lacks_filler: bool,
@@ -240,7 +240,7 @@ impl RegencyChange {
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
         let judge = &mut suspicion.turn_around;
-        judge.on_learned(ordering.learned_bytes, turn);
+        judge.on_learned(std::mem::take(&mut ordering.learned_bytes), turn);
         let allowance = judge.allowance(step, turn);
         // Only a T0 far below the default is shorter than the pace of empty decrees.
         let for_fill = fill_time.saturating_sub(member.t0());
@@ -258,8 +258,7 @@ impl RegencyChange {
         }
         if common > suspicion.common {
             suspicion.common = common;
-            let waited = suspicion.pacemaker.waited(now);
-            suspicion.turn_around.on_progress(waited, member);
+            suspicion.turn_around.on_progress(now);
             suspicion.pacemaker.on_progress(now, common);
         }
         let leader = member.configuration.leader(ordering.regency);
@@ -283,6 +282,7 @@ impl RegencyChange {
             suspicion.waiting.postpone(now.since(at), now);
         }
         suspicion.pacemaker.set_waiting(now, waits && !executes);
+        suspicion.turn_around.set_waiting(now, waits && !executes);
         let timeout = suspicion.pacemaker.timeout();
         let limits = OverdueLimits {
             time: suspicion.request_patience(),

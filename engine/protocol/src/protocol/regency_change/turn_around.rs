@@ -1,13 +1,14 @@
 //! Whether the leader is slower than the others would be (protocol.md section 4, "Turn-around").
 //!
 //! Any decree restarts the timer, also an empty one. So a proposer also limits how long a retry waits, and
-//! how long the leader's pings take. A leader that has little to decide gets T and the [`allowance`]. A liar can
-//! make itself busy and stretch the allowance, so [`LongWaits`] counts each wait above T0, with no excuse.
+//! how long the leader's pings take. A leader that has little to decide gets T, and an [`allowance`] for the proposer's own steps. A liar can
+//! make itself busy and stretch the timer, so [`LongWaits`] counts each wait above T0, with no excuse.
 
 use std::time::Duration;
 
 use crate::protocol::member::Member;
-use crate::protocol::regency_change::long_waits::{LongWaits, Waiter};
+use crate::protocol::ordering::LearnedBytes;
+use crate::protocol::regency_change::long_waits::{LongWaits, SAMPLES, Waiter};
 use crate::protocol::regency_change::pacemaker::Pacemaker;
 use crate::protocol::regency_change::waiting_requests::WaitingRequests;
 use crate::protocol::round_trips::{ROUND_TRIPS, RecentRoundTrips};
@@ -23,26 +24,39 @@ const SLOW_INTERVALS: u32 = 8;
 const BUSY_BYTES: u64 = 32 << 10;
 /// A leader counts as busy for at most this many intervals after a decree.
 const BUSY_INTERVALS_MAX: u32 = 8;
+/// A smaller body leaves within T0 on the slowest links. Bytes.
+const LARGE_BYTES: u64 = BUSY_BYTES / 2;
 /// The time that bodies took counts for one to two times this many intervals.
 const SENDING_INTERVALS: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct TurnAround {
     long_waits: LongWaits,
-    /// When to look for long waits again.
-    looks_at: Option<Time>,
-    /// The bytes that this node has learned, and how many of them since the last progress.
-    learned_bytes: u64,
-    unacknowledged_bytes: u64,
+    has_long_wait: bool,
+    /// When to sample the waits again.
+    samples_at: Option<Time>,
+    period_end: Option<Time>,
+    progress_at: Time,
     busy_until: Time,
-    /// The longest that the timer has run for bodies, since this time and in the span before.
-    sending: (Time, [Duration; 2]),
+    /// Since when work waits without progress. It outlasts regencies, because a slow body may cost a leader.
+    waiting_since: Option<Time>,
+    /// The allowance without the time that bodies take.
+    own_allowance: Duration,
+    /// Since this time, and in the span before.
+    sending: (Time, [Sending; 2]),
     /// Since when the leader answers pings late.
     slow_since: Option<Time>,
     /// Since when a late retry waits, and what n_l − f learners had acknowledged when it became late.
     late: Option<(Time, Decree)>,
     /// When a retry will have waited too long.
     due: Option<Time>,
+}
+
+/// The longest wait for progress in a span of time, and the largest body.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sending {
+    waited: Duration,
+    bytes: u64,
 }
 
 /// What a proposer knows without asking the leader.
@@ -72,7 +86,7 @@ fn time_for(bytes: u64, member: &Member) -> Duration {
 impl TurnAround {
     /// Forgets what is about to become late.
     pub fn restart(&mut self) {
-        self.looks_at = None;
+        self.samples_at = None;
         self.slow_since = None;
         self.late = None;
         self.due = None;
@@ -83,32 +97,35 @@ impl TurnAround {
     }
 
     pub fn deadline(&self) -> Option<Time> {
-        earlier(self.due, self.looks_at)
+        earlier(self.due, earlier(self.samples_at, self.period_end))
     }
 
-    /// This node has learned this many bytes in all.
-    pub fn on_learned(&mut self, total_bytes: u64, turn: &Turn<'_>) {
-        let bytes = total_bytes - std::mem::replace(&mut self.learned_bytes, total_bytes);
-        if bytes > 0 {
-            let (now, member) = (turn.now, turn.member);
-            let busy_until = self.busy_until.max(now) + time_for(bytes, member);
-            self.busy_until = busy_until.min(now + member.interval() * BUSY_INTERVALS_MAX);
-            self.unacknowledged_bytes += bytes;
-            self.long_waits.on_decided(bytes, now, member);
+    pub fn on_learned(&mut self, bytes: LearnedBytes, turn: &Turn<'_>) {
+        if bytes.total == 0 {
+            return;
+        }
+        let (now, member) = (turn.now, turn.member);
+        let busy_until = self.busy_until.max(now) + time_for(bytes.total, member);
+        self.busy_until = busy_until.min(now + member.interval() * BUSY_INTERVALS_MAX);
+        if self.has_long_wait {
+            self.long_waits.on_decided(bytes.total);
+        }
+        if bytes.largest >= LARGE_BYTES {
+            let (_, [newer, _]) = &mut self.sending;
+            newer.bytes = newer.bytes.max(bytes.largest);
         }
     }
 
-    /// The timer had run for `waited` when n_l − f learners acknowledged more.
-    pub fn on_progress(&mut self, waited: Duration, member: &Member) {
-        let bytes = std::mem::take(&mut self.unacknowledged_bytes);
-        // A proposer that is no learner does not know the lengths.
-        let bytes = if member.roles.learner {
-            bytes
-        } else {
-            u64::MAX
-        };
-        let (_, [longest, _]) = &mut self.sending;
-        *longest = waited.min(time_for(bytes, member)).max(*longest);
+    pub fn set_waiting(&mut self, now: Time, is_waiting: bool) {
+        self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(now));
+    }
+
+    /// n_l − f learners have acknowledged more.
+    pub fn on_progress(&mut self, now: Time) {
+        self.progress_at = now;
+        let since = self.waiting_since.take().unwrap_or(now);
+        let (_, [newer, _]) = &mut self.sending;
+        newer.waited = newer.waited.max(now.since(since));
     }
 
     /// The allowance for this node's own `step`, and for the time that bodies have lately taken.
@@ -116,9 +133,13 @@ impl TurnAround {
         let (now, member) = (turn.now, turn.member);
         let (since, [newer, older]) = self.sending;
         if now.since(since) >= member.interval() * SENDING_INTERVALS {
-            self.sending = (now, [Duration::ZERO, newer]);
+            self.sending = (now, [Sending::default(), newer]);
         }
-        allowance(step + newer.max(older), member.t0(), member.interval())
+        self.own_allowance = allowance(step, member.t0(), member.interval());
+        // If a large body costs a leader, the next one may decide a small one first.
+        let for_bytes = time_for(newer.bytes.max(older.bytes), member);
+        let sending = newer.waited.max(older.waited).min(for_bytes);
+        allowance(step + sending, member.t0(), member.interval())
     }
 
     /// Notes what has waited for more than T0. Returns whether that happens too often.
@@ -129,30 +150,21 @@ impl TurnAround {
         turn: &Turn<'_>,
     ) -> bool {
         let (now, member) = (turn.now, turn.member);
+        let is_too_often = self.long_waits.judge(own.leader, now, member);
         let t0 = member.t0();
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
-        let ping = late_ping(own.trips, t0);
-        if ping.is_none() && oldest.is_none_or(|since| now.since(since) < t0) {
-            self.looks_at = oldest.map(|since| since + t0);
-            return false;
+        let ping = late_ping(own.trips, t0).map(|took| (Waiter::Pings, took));
+        self.has_long_wait = ping.is_some() || oldest.is_some_and(|since| now.since(since) >= t0);
+        if !self.has_long_wait {
+            self.samples_at = oldest.map(|since| since + t0);
+        } else if self.samples_at.is_none_or(|at| at <= now) {
+            self.samples_at = Some(now + t0 / SAMPLES);
+            let clients = waiting.told_since().filter(|_| own.executed.is_some());
+            let waits = clients.map(|(client, since)| (Waiter::Client(client), now.since(since)));
+            let long = waits.filter(|(_, wait)| *wait >= t0).chain(ping);
+            self.long_waits.on_sample(long, own.leader, now);
         }
-        if self.looks_at.is_some_and(|at| now < at) {
-            return false;
-        }
-        let mut next = now + t0 / 4;
-        let mut waits = Vec::from_iter(ping.map(|took| (Waiter::Pings, took)));
-        for (client, since) in waiting.told_since().filter(|_| own.executed.is_some()) {
-            if now.since(since) >= t0 {
-                waits.push((Waiter::Client(client), now.since(since)));
-            } else {
-                next = next.min(since + t0);
-            }
-        }
-        self.looks_at = Some(next);
-        let mut is_too_often = false;
-        for wait in waits {
-            is_too_often |= self.long_waits.is_too_often(wait, own.leader, now, member);
-        }
+        self.period_end = self.long_waits.period_end(member);
         is_too_often
     }
 
@@ -171,12 +183,15 @@ impl TurnAround {
         turn: &Turn<'_>,
     ) -> bool {
         let (now, interval) = (turn.now, turn.member.interval());
-        let limit = pacemaker.timeout() + pacemaker.allowance();
-        if now < self.busy_until {
+        let limit = pacemaker.timeout() + self.own_allowance;
+        if now + interval <= self.busy_until {
             self.slow_since = None;
         }
         let since = waiting.oldest_told().filter(|_| own.executed.is_some());
-        let due = since.map(|since| self.busy_until.max(since + limit));
+        // Without progress a large body may be on its way, and the timer judges.
+        let due = since.map(|since| since + limit);
+        let due = due.filter(|due| *due <= self.progress_at);
+        let due = due.map(|due| due.max(self.busy_until));
         let is_late = self.has_come(due, now);
         self.late = since.filter(|_| is_late).map(|since| {
             let known = self.late.filter(|late| late.0 == since);

@@ -147,12 +147,12 @@ impl Backlog {
         if ahead.body.is_some() || self.ahead_bytes >= AHEAD_BYTES_MAX {
             return Ok(false);
         }
-        let (bytes, batch) = (body.len(), turn.member.parse(body)?);
+        let batch = turn.member.parse(body)?;
         if batch.value() != value {
             return Err(Refusal::WrongBody);
         }
+        self.ahead_bytes += batch.body().len();
         ahead.body = Some((from, batch));
-        self.ahead_bytes += bytes;
         Ok(true)
     }
 

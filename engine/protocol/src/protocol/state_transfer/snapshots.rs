@@ -83,10 +83,6 @@ impl Snapshots {
         }
     }
 
-    pub fn certified(&self) -> Option<&SnapshotCertificate> {
-        self.certification.newest()
-    }
-
     pub fn held(&self) -> Decree {
         let newest = self.held.back();
         newest.map_or(Decree::NONE, |newest| newest.snapshot.decree)

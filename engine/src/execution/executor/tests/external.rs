@@ -1,9 +1,12 @@
 //! State machines that get whole decrees.
 
 use super::*;
-use crate::execution::append_batch::{encode_call, requests_of};
+use crate::clients::{Admins, ClientDirectory, ClientEntry};
+use crate::configuration::testing::{CLIENT, identity};
+use crate::execution::append_batch::{TAKES_NO_APPENDS, encode_call, requests_of};
 use crate::execution::null::Null;
 use crate::execution::state_machine::{Invocation, Unsupported};
+use crate::message::part::AppendReply;
 
 /// Replies with the number of operations in the decree, and reports a fixed digest.
 pub(super) struct External(pub Digest);
@@ -103,6 +106,9 @@ impl StateMachine for Chain {
     fn makes_blocks(&self) -> bool {
         true
     }
+    fn takes_only_blocks(&self) -> bool {
+        true
+    }
     fn digest(&self) -> Digest {
         Digest::ZERO
     }
@@ -158,4 +164,33 @@ fn only_the_learners_of_a_chain_are_clients_and_only_from_version_3_on() {
     assert_eq!(listed(3, Chain::default()), 3);
     assert_eq!(listed(2, Chain::default()), 0);
     assert_eq!(listed(3, External(Digest::ZERO)), 0);
+}
+
+#[test]
+fn from_version_5_on_a_chain_refuses_the_appends_that_it_would_hide() {
+    let answer = |version| {
+        let client = identity(CLIENT).public();
+        let clients = ClientDirectory::new([ClientEntry::new(client)]);
+        let listed = configuration(Limits::default()).with_clients(clients, Admins::default());
+        let configuration = listed.unwrap().with_version(version);
+        let mut executor = Executor::new(&configuration, Chain::default());
+        let bytes = encode_call(None, &[&b"-"[..], b"-"]);
+        let part = Request {
+            kind: RequestKind::Part,
+            ..call(id(1, 0), 1, &bytes)
+        };
+        for requests in [vec![open(1)], requests_of(&part).unwrap()] {
+            let batch = batch(&configuration, &[(client.client_id(), &requests)]);
+            executor.execute(executor.executed().next(), &batch);
+        }
+        let (_, replies) = executor.replies.groups().next().unwrap();
+        let answer = replies.iter().find_map(|it| match it.unwrap().outcome {
+            Outcome::Executed(bytes) => Some(bytes.to_vec()),
+            _ => None,
+        });
+        answer.unwrap()
+    };
+    assert!(AppendReply::parse(&answer(4)).is_some());
+    assert_eq!(answer(5), TAKES_NO_APPENDS);
+    assert!(AppendReply::parse(&TAKES_NO_APPENDS).is_none());
 }

@@ -4,12 +4,15 @@
 //! lie could have forged an operation or displaced one.
 
 use std::io;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use rangemap::RangeSet;
 use twostep_crypto::{PublicIdentity, Signed};
 
 use super::hearing::names;
 use super::settlement::{Choices, Evidence, Pick, Settlement, Unconfirmed};
+use super::source::Source;
 use crate::configuration::{Configuration, Origin};
 use crate::message::batch::{Authenticator, Batch, BundleClaim, BundleView};
 use crate::node::setup::file::FileError;
@@ -48,6 +51,7 @@ pub(super) fn audit(
     if newest.model().liars(newest.f()) == 0 {
         return Ok(());
     }
+    compare_orders(evidence, tail)?;
     let has_quorum = evidence.has_quorum();
     let mut proved = evidence.proved().into_keys();
     let proved = proved.rfind(|it| *it <= tail.end.decree.0).unwrap_or(0);
@@ -81,6 +85,53 @@ pub(super) fn audit(
     Ok(())
 }
 
+/// Checks the decrees up to the snapshot that no backup links to its certificate, such as those of protocol version 2.
+fn compare_orders(evidence: &mut Evidence<'_>, tail: &mut Settlement) -> Result<(), FileError> {
+    let sources = evidence.sources;
+    if sources.len() == 1 {
+        return Ok(());
+    }
+    let proved = RangeSet::from_iter(sources.iter().filter_map(Source::proved_values));
+    let before = 0..tail.start.decree.0 + 1;
+    let held = RangeSet::from_iter(sources.iter().flat_map(|it| it.held.iter().cloned()));
+    let unproved = RangeSet::from_iter(proved.gaps(&before));
+    for decree in unproved.intersection(&held).flatten() {
+        let (mut first, mut backups) = (None, Vec::new());
+        for (place, source) in sources.iter().enumerate() {
+            if !source.held.contains(&decree) {
+                continue;
+            }
+            let blame = |why: String| FileError::whole(&source.folder, why);
+            let batch = evidence.in_order(place, decree);
+            let value = batch.map_err(|why| blame(why.to_string()))?.value();
+            if *first.get_or_insert(value) != value {
+                return Err(blame(format!(
+                    "this backup differs from {} in decree {decree}, so one of their nodes was faulty; leave out the backup \
+                     that you distrust",
+                    names(&backups)
+                )));
+            }
+            backups.push(source.folder.clone());
+        }
+        if backups.len() <= evidence.newest_epoch().f() {
+            note_unconfirmed(&mut tail.unconfirmed, decree, backups);
+        }
+    }
+    Ok(())
+}
+
+fn note_unconfirmed(all: &mut Vec<Unconfirmed>, decree: u64, backups: Vec<PathBuf>) {
+    match all.last_mut() {
+        Some(last) if last.decrees.end == decree && last.backups == backups => {
+            last.decrees.end += 1;
+        }
+        _ => all.push(Unconfirmed {
+            decrees: decree..decree + 1,
+            backups,
+        }),
+    }
+}
+
 impl Audit<'_, '_> {
     /// Returns false if the order ends before this decree.
     fn takes(&mut self, decree: u64, pick: Pick, few: &mut Vec<Unconfirmed>) -> io::Result<bool> {
@@ -111,7 +162,9 @@ impl Audit<'_, '_> {
                 return Ok(false);
             }
             let doubt = if signatures == Signatures::Bad {
-                Some("a request in it has a wrong signature")
+                Some(
+                    "a request in it has a wrong signature, from that node or from one that sent it the decree",
+                )
             } else if is_unsigned {
                 Some("its requests have no signatures that a restore could check")
             } else if self.has_quorum && batch.time() > self.latest_time(&epoch)? {
@@ -127,15 +180,7 @@ impl Audit<'_, '_> {
                 )));
             }
         }
-        match few.last_mut() {
-            Some(last) if last.decrees.end == decree && last.backups == backups => {
-                last.decrees.end += 1;
-            }
-            _ => few.push(Unconfirmed {
-                decrees: decree..decree + 1,
-                backups,
-            }),
-        }
+        note_unconfirmed(few, decree, backups);
         Ok(true)
     }
 

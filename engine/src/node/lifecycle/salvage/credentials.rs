@@ -23,8 +23,8 @@ pub(super) struct Credentials {
     pub checkpoints: Vec<(u64, Digest)>,
     /// Mode `lean`: the newest plan that the witness has adopted in its epoch.
     pub plan: Option<BoundPlan>,
-    /// Whether the node that the witness names has signed the tail. None if nobody has.
-    pub is_signed: Option<bool>,
+    /// Whether the node that the witness names has signed the tail.
+    pub is_signed: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl Credentials {
             && let Ok(body) = postcard::from_bytes::<WitnessBody>(&tail.witness_body)
         {
             let entries = Digest(tail.entries);
-            found.is_signed = Some(has_signed(witness, epoch, entries, body.signature));
+            found.is_signed = has_signed(witness, epoch, entries, body.signature);
             found.plan = endorsed_plan(&body.plan, epoch);
         }
         found

@@ -39,12 +39,8 @@ impl<'a> Hearing<'a> {
             let bound = plan.bound.iter().find(|(at, _)| *at == Decree(decree));
             (plan.regency, bound.map(|(_, value)| *value))
         });
-        let signed = || {
-            let witnesses = sources.iter().filter(|it| it.tail.witness.is_some());
-            witnesses.map(|it| it.credentials.is_signed)
-        };
-        // A liar cannot make the others look like backups of a release that signs none.
-        let are_identified = signed().all(|it| it == Some(true)) || signed().all(|it| it.is_none());
+        let mut tails = sources.iter().filter(|it| it.tail.witness.is_some());
+        let are_identified = tails.all(|it| it.credentials.is_signed);
         let mut hearing = Hearing {
             epoch,
             testimony: Testimony {

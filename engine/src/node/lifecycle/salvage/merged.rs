@@ -86,6 +86,17 @@ impl Salvage {
         }
         let has_any =
             |(_, tail): &(usize, Settlement)| tail.end.decree.0 > 0 || tail.dispute.is_some();
+        if let Some((_, tail)) = best.as_ref().filter(|it| !has_any(it) && sources.len() > 1)
+            && let [claimant, ..] = &tail.known_from[..]
+        {
+            let what = format!(
+                "no backup has a certified snapshot or the first decrees. Only the word of {} says that decrees up to {} were \
+                 decided; if you distrust such a backup, leave it out",
+                names(&tail.known_from),
+                tail.known
+            );
+            return Err(FileError::whole(claimant, what).into());
+        }
         let Some((base, tail)) = best.filter(has_any) else {
             return Err(BackupError::NoSnapshot(
                 sources[0].folder.join(SNAPSHOTS_FOLDER),
@@ -120,7 +131,7 @@ impl Salvage {
     fn orders(&self) -> Vec<PathBuf> {
         let mut sources = Vec::from_iter(self.sources.iter().filter(|it| it.had_order));
         // A copy prefers the first one. A backup with a gap verifies, whatever it has before that gap.
-        sources.sort_by_key(|source| {
+        sources.sort_by_cached_key(|source| {
             let has_gaps = source.order.as_ref().map(|it| !it.gaps.is_empty());
             (!source.has_proved_order(), has_gaps.is_none(), has_gaps)
         });

@@ -1,7 +1,7 @@
 //! Finds the value of each decree after a snapshot, from all backups (protocol.md section 17).
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -250,7 +250,12 @@ impl<'a> Evidence<'a> {
     /// Whether there are n − f backups, so that a correct one has each acknowledged decree although f lie.
     pub fn has_quorum(&self) -> bool {
         let newest = self.newest_epoch();
-        newest.model().liars(newest.f()) > 0 && self.sources.len() >= newest.quorums().report
+        // A liar could name another node to lower this count, so only signed names are compared.
+        let signer = |it: &Source| it.tail.witness.filter(|_| it.credentials.is_signed);
+        let signers = Vec::from_iter(self.sources.iter().filter_map(signer));
+        let distinct = BTreeSet::from_iter(signers.iter().map(|it| (it.epoch, it.node)));
+        let nodes = self.sources.len() - signers.len() + distinct.len();
+        newest.model().liars(newest.f()) > 0 && nodes >= newest.quorums().report
     }
 
     pub fn hear(&mut self, decree: u64) -> io::Result<Hearing<'a>> {
@@ -425,8 +430,9 @@ impl<'a> Evidence<'a> {
         batch.ok_or_else(|| corrupt(decree, &self.sources[pick.source]))
     }
 
-    fn in_order(&mut self, source: usize, decree: u64) -> io::Result<Batch> {
-        let limits = *self.epoch(decree).limits();
+    pub fn in_order(&mut self, source: usize, decree: u64) -> io::Result<Batch> {
+        // Limits only grow, and the decree may be older than the first epoch.
+        let limits = *self.newest_epoch().limits();
         let order = match self.orders.entry(source) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => place.insert(StoredOrder::open(

@@ -238,10 +238,21 @@ impl Source {
             || Source::open(&folder).is_ok_and(is_intact)
     }
 
-    /// Whether its snapshot's certificate covers its whole order, with the notes.
+    /// Whether its snapshot's certificate covers all that the files of its order have, with the notes.
     pub(super) fn has_proved_order(&self) -> bool {
-        let order = self.order.as_ref();
-        order.is_some_and(|it| it.linked_from <= it.decrees.start)
+        self.order.as_ref().is_some_and(|order| {
+            let files = StoredOrder::open(&self.folder.join(ORDER_FOLDER));
+            order.linked_from <= order.decrees.start
+                && files.is_ok_and(|it| it.span().end <= order.decrees.end)
+        })
+    }
+
+    /// The decrees of its order whose values that certificate covers.
+    pub(super) fn proved_values(&self) -> Option<Range<u64>> {
+        let order = self.order.as_ref()?;
+        let is_whole = order.decrees.start == 1 && order.gaps.is_empty();
+        let first = if is_whole { 1 } else { order.linked_from };
+        Some(first..order.decrees.end).filter(|it| !it.is_empty())
     }
 
     /// The decided decrees that follow its start without a gap.

@@ -56,3 +56,25 @@ fn a_liar_that_speaks_first_is_not_the_only_source_of_a_repair() {
         assert_eq!(scene.missing_at(&learner), [0; 0], "{liar_holds_from}");
     }
 }
+
+/// Only the liar claims the decrees from 10 to 12, and it answers nothing. A question times out after three seconds.
+#[test]
+fn a_silent_liar_does_not_hold_up_what_correct_learners_can_send() {
+    let scene = Scene::new(20, SMALL);
+    let liar = scene.holding_from(1, 1);
+    let correct = [2, 3].map(|node| {
+        scene.store(node, 1..10);
+        let peer = scene.holding_from(node, 13);
+        peer.upkeep.shelf.lock().add_gap(10..13);
+        peer
+    });
+    let learner = scene.holding_from(0, 13);
+    let upkeep = &learner.upkeep;
+    upkeep.shelf.lock().lower_floor(1);
+    learner.hear(&[&liar, &correct[0], &correct[1]]);
+
+    let retention = Mutex::new(Retention::new(&upkeep.order, &scene.options));
+    let jobs = pin!(repair::run(upkeep, &retention));
+    scene.run(2 * SECOND, &[&learner, &correct[0], &correct[1]], jobs);
+    assert_eq!(scene.missing_at(&learner), [10, 11, 12]);
+}

@@ -11,7 +11,6 @@ use twostep_net::pool::Body;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Outcome;
-use crate::random::Random;
 
 const FORMAT_BYTES: usize = 15;
 const FRAME_HEADER_BYTES: usize = 12;
@@ -58,19 +57,14 @@ pub(super) enum Lie {
     Checkpoint,
 }
 
-impl Lie {
-    pub fn draw(random: &mut Random) -> Lie {
-        *random.pick(&[
-            Lie::Operation,
-            Lie::Time,
-            Lie::Vote,
-            Lie::Vote,
-            Lie::Learned,
-            Lie::Silence,
-            Lie::Checkpoint,
-        ])
-    }
-}
+pub(super) const LIES: [Lie; 6] = [
+    Lie::Operation,
+    Lie::Time,
+    Lie::Vote,
+    Lie::Learned,
+    Lie::Silence,
+    Lie::Checkpoint,
+];
 
 /// What a liar knows: the epoch, its own number, the newest acknowledged decree, and the last decree of the true backups.
 pub(super) struct Liar<'a> {
@@ -78,6 +72,7 @@ pub(super) struct Liar<'a> {
     pub node: u16,
     pub answered: u64,
     pub end: u64,
+    pub true_tail: Vec<(Entry, Vec<u8>)>,
 }
 
 /// The entries of a backup's tail, with their bodies.
@@ -99,7 +94,7 @@ pub(super) fn read_tail(backup: &Path) -> Outcome<Vec<(Entry, Vec<u8>)>> {
 
 /// Rewrites the tail. Returns the value that must never be restored, if the lie has one.
 pub(super) fn forge(backup: &Path, lie: Lie, liar: &Liar<'_>) -> Outcome<Option<[u8; 32]>> {
-    let mut entries = read_tail(backup)?;
+    let mut entries = liar.true_tail.clone();
     let (scope, epoch) = (liar.cluster.scope(), liar.cluster.epoch().0);
     let is_newest = |entry: &Entry| matches!(entry, Entry::Decided { decree, .. } | Entry::Vote { decree, .. } if *decree >= liar.answered);
     let forged = match lie {
@@ -182,7 +177,8 @@ fn write_tail(backup: &Path, entries: &[(Entry, Vec<u8>)]) -> Outcome {
         bytes.extend(xxh3_64(&frame).to_le_bytes());
         bytes.extend(frame);
     }
-    remove_file(&backup.join("manifest"))?;
+    // The first lie has removed it.
+    drop(remove_file(&backup.join("manifest")));
     remove_file(&backup.join("tail"))?;
     Ok(open_file(&backup.join("tail"), Access::CreateNew)?.write_at(&bytes, 0)?)
 }

@@ -2,91 +2,107 @@
 
 use std::path::{Path, PathBuf};
 
-use twostep_engine::__private::salvage::{Choices, Salvage, Source};
+use twostep_engine::__private::salvage::{Choices, Dispute, Salvage, Source};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest, NodeId, Value};
 
 use super::Outcome;
-use super::forgery::{Entry, Liar, Lie, forge, read_tail};
+use super::forgery::{Entry, LIES, Liar, forge, read_tail};
 use crate::computer::Computer;
 use crate::file_system::SimFileSystem;
 use crate::random::Random;
 use crate::world::World;
 
 impl World<'_> {
-    /// `sound`: all correct nodes with sound disks. The first is a learner with the state.
-    pub(super) fn salvage_beside_a_liar(
-        &mut self,
-        sound: &[NodeId],
-        mut random: Random,
-    ) -> Outcome {
+    /// Restores the backups of n − f correct acceptors, and then again with each lie in one backup.
+    ///
+    /// # Errors
+    /// If true backups are refused, or a lie succeeds.
+    pub fn salvage_beside_a_liar(&mut self, seed: u64) -> Result<(), String> {
+        let mut random = Random::fork(seed, "lying backup");
         let cluster = self.configuration.clone();
-        let acceptors = sound
-            .iter()
-            .filter(|node| cluster.acceptors().contains(**node));
-        let mut nodes = Vec::from_iter(acceptors.copied().take(cluster.quorums().report));
-        let has_room = !self.has_any_liar();
-        if cluster.model() == FaultModel::Crash
-            || nodes.len() < cluster.quorums().report
-            || !has_room
-        {
+        let sound = self.draw_sound_nodes(&mut random).unwrap_or_default();
+        let mut nodes = sound.clone();
+        nodes.retain(|node| cluster.acceptors().contains(*node));
+        nodes.truncate(cluster.quorums().report);
+        if cluster.model() == FaultModel::Crash || nodes.len() < cluster.quorums().report {
             return Ok(());
         }
-        let liar = *nodes.last().expect("a quorum has nodes");
         if !nodes.contains(&sound[0]) {
             nodes.insert(0, sound[0]);
         }
-        let site = Computer::new(
-            SimFileSystem::new(Random::new(random.word())),
-            Random::new(random.word()),
-        );
+        let disk = SimFileSystem::new(Random::new(random.word()));
+        let site = Computer::new(disk, random);
         let clocks = nodes.iter().map(|node| self.wall_clock(*node).0);
         site.clock_ahead
             .set(clocks.max().expect("a quorum has nodes"));
         let _entered = site.enter();
-        let backups = self.back_up_all(&nodes, &site)?;
-        let truth = match settle(&backups)? {
+        self.restore_truth_and_lies(&nodes, &site)
+            .map_err(|why| format!("the salvage of {nodes:?}: {why}"))
+    }
+
+    fn restore_truth_and_lies(&mut self, nodes: &[NodeId], site: &Computer) -> Outcome {
+        let mut backups = self.back_up_all(nodes, site)?;
+        let truth = match settle(&backups) {
             Ok(truth) => truth,
-            Err(why) if self.excuses(&why, &nodes) => return Ok(()),
+            Err(why) if self.excuses(&why, nodes) => return Ok(()),
             Err(why) => return Err(format!("true backups are refused: {why}").into()),
         };
         self.judge_tail(&truth, None, Path::new("/merged"))?;
-        let (lie, false_one) = (
-            Lie::draw(&mut random),
-            backups.last().expect("the liar has one"),
-        );
+        let (last, correct) = nodes.split_last().expect("a quorum has nodes");
+        let cluster = self.configuration.clone();
+        // At most f nodes lie, in the order or in their backups.
+        let mut liars = cluster.acceptors().iter();
+        let node = match liars.find(|node| self.byzantine.contains(*node)) {
+            Some(node) => node,
+            None if self.had_liars() => return Ok(()),
+            None => *last,
+        };
+        if node != *last {
+            // A liar's directory need not make a backup.
+            let Ok(own) = self.back_up_all(&[node], site) else {
+                return Ok(());
+            };
+            backups.splice(correct.len().., own);
+        }
+        let false_one = &backups[correct.len()];
         let liar = Liar {
             cluster: &cluster,
-            node: liar.0,
+            node: node.0,
             answered: self.answered.0,
             end: truth.tail.end.decree.0,
+            true_tail: read_tail(false_one)?,
         };
-        let forged = forge(false_one, lie, &liar)?;
-        match settle(&backups)? {
-            Ok(salvage) => {
-                self.reached.note("lying backup outvoted");
-                let judged = self.judge_tail(&salvage, forged, Path::new("/merged-again"));
-                judged.map_err(|why| format!("beside the lie {lie:?}, {why}").into())
-            }
-            Err(why) if why.contains(&*false_one.to_string_lossy()) => {
-                self.reached.note("lying backup named");
-                Ok(())
-            }
-            Err(why) if self.excuses(&why, &nodes[..nodes.len() - 1]) => Ok(()),
-            Err(why) => Err(format!(
-                "beside the lie {lie:?}, the restore stops and does not name the liar: {why}"
-            )
-            .into()),
+        for lie in LIES {
+            let forged = forge(false_one, lie, &liar)?;
+            let outcome = match settle(&backups) {
+                Ok(salvage) => {
+                    let folder = PathBuf::from(format!("/merged-{lie:?}"));
+                    let judged = self.judge_tail(&salvage, forged, &folder);
+                    judged.map(|()| "lying backup outvoted")
+                }
+                Err(why) if why.contains(&*false_one.to_string_lossy()) => Ok("lying backup named"),
+                Err(why) if self.excuses(&why, correct) => continue,
+                Err(why) => {
+                    Err(format!("the restore stops and does not name the liar: {why}").into())
+                }
+            };
+            self.reached
+                .note(outcome.map_err(|why| format!("beside the lie {lie:?}, {why}"))?);
         }
+        Ok(())
     }
 
-    /// The manual's exceptions: all were behind a checkpoint, or the clocks have gone back since a vote.
+    /// The manual's exceptions: all were behind a checkpoint, the clocks have gone back since a vote, a leader has
+    /// lied about a decree, or a trusted client about its signature.
     fn excuses(&self, why: &str, nodes: &[NodeId]) -> bool {
         let saved = nodes.iter().map(|node| self.saved_by(*node)).max();
         let were_behind = self.were_behind(nodes, Decree(saved.unwrap_or(0)));
         were_behind && (why.contains("are lost") || why.contains("snapshot"))
             || why.contains("clock") && self.scenario.sets_clocks()
+            || why.contains("is disputed") && self.had_liars()
+            || why.contains("wrong signature") && !self.scenario.byzantine_clients.is_empty()
     }
 
     fn judge_tail(&self, salvage: &Salvage, forged: Option<[u8; 32]>, folder: &Path) -> Outcome {
@@ -110,19 +126,18 @@ impl World<'_> {
     }
 }
 
-/// The inner error is what makes `twostep restore` stop.
-fn settle(backups: &[PathBuf]) -> Outcome<Result<Salvage, String>> {
+/// The error is what makes `twostep restore` stop.
+fn settle(backups: &[PathBuf]) -> Result<Salvage, String> {
     let sources = backups.iter().map(|backup| Source::check(backup, drop));
-    let salvage = match Salvage::settle(sources.collect::<Result<_, _>>()?, &Choices::default()) {
-        Ok(salvage) => salvage,
-        Err(why) => return Ok(Err(why.to_string())),
-    };
+    let sources = sources.collect::<Result<_, _>>();
+    let sources = sources.map_err(|why| why.to_string())?;
+    let salvage = Salvage::settle(sources, &Choices::default()).map_err(|why| why.to_string())?;
     let tail = &salvage.tail;
-    Ok(if let Some(dispute) = &tail.dispute {
-        Err(format!(
-            "decree {} is disputed: {:?}",
-            dispute.decree, dispute.backups
-        ))
+    if let Some(Dispute {
+        decree, backups, ..
+    }) = &tail.dispute
+    {
+        Err(format!("decree {decree} is disputed: {backups:?}"))
     } else if tail.end.decree.0 < tail.known {
         Err(format!(
             "decrees up to {} are lost, by the word of {:?}",
@@ -130,5 +145,5 @@ fn settle(backups: &[PathBuf]) -> Outcome<Result<Salvage, String>> {
         ))
     } else {
         Ok(salvage)
-    })
+    }
 }

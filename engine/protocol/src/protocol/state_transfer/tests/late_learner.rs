@@ -37,7 +37,8 @@ fn after_the_end_it_pulls_once_per_t0_however_slowly_earlier_gaps_closed() {
         next: Digest::ZERO,
     };
     assert_eq!(pulls_in_16_t0(Ending::OPEN), 4);
-    assert_eq!(pulls_in_16_t0(ending), 16);
+    // One pull is for the next decrees, and one for the values up to the certificate.
+    assert_eq!(pulls_in_16_t0(ending), 2 * 16);
 }
 
 /// Node 1 is silent, so only node 0 is known to have the state. Nodes wait 16 T0 for progress.
