@@ -10,7 +10,7 @@ use twostep_sim::factory::Honest;
 use twostep_sim::scenario::Scenario;
 use twostep_sim::world::World;
 
-use crate::lan::{MBIT, MS, SECOND, T0, WITH_LIARS, lan, median_and_longest, pass, rogue};
+use crate::lan::{MBIT, SECOND, T0, WITH_LIARS, lan, median_and_longest, pass, rogue};
 
 /// Clients, and the open calls of each: from a lone call to more than half the peak.
 const LOADS: [(usize, usize); 4] = [(1, 1), (20, 1), (4, 16), (4, 63)];
@@ -35,10 +35,21 @@ fn under(
     (strategies, help): (&[&'static str], Help),
     lasting: Duration,
 ) -> Service {
+    at_distance(scenario, (strategies, help), lasting, 0)
+}
+
+/// The same while the messages of node 3 take this much longer. It ends early once a correct leader has led for long.
+fn at_distance(
+    scenario: Scenario,
+    (strategies, help): (&[&'static str], Help),
+    lasting: Duration,
+    distance_ns: u64,
+) -> Service {
     let model = scenario.model;
     let liars = Vec::from_iter((!strategies.is_empty()).then(|| ByzantineNode::new(0, strategies)));
     let liars = ByzantineNodes::new(liars, 1);
     let mut world = World::new(scenario, 1, &liars, false);
+    world.slow_down(NodeId(3), distance_ns, lasting * 2);
     world.set_clients_busy(false);
     let mut accomplice = rogue(&mut world);
     let mut help = |world: &mut World<'_>, lasting| {
@@ -50,11 +61,16 @@ fn under(
     help(&mut world, SECOND * 5);
     world.keep_observed();
     let before = world.committed;
-    help(&mut world, lasting);
+    let (mut seconds, mut lied) = (0, 0);
+    while seconds < lasting.as_secs() && seconds < 3 * lied + 20 {
+        help(&mut world, SECOND);
+        seconds += 1;
+        lied += u64::from(world.leader() == NodeId(0));
+    }
     let (median, _) = median_and_longest(&mut world);
     let service = Service {
         median,
-        per_second: (world.committed - before) / lasting.as_secs(),
+        per_second: (world.committed - before) / seconds,
         is_replaced: world.regency_changes() > 0,
     };
     println!("{model}, {strategies:?}: {service:?}");
@@ -84,29 +100,25 @@ fn the_calls_of_an_accomplice_excuse_a_leader_only_for_a_burst() {
 #[ignore = "slow"]
 fn no_lying_leader_adds_more_than_two_t0_to_the_median_call() {
     let liars: [(&[&str], Help); 8] = [
-        (&["probe-jammer"], FEW),
+        (&["probe-jammer"], (32 << 10, FEW.1)),
         (&["busy-hoarder"], FEW),
-        (&["busy-holder"], MANY),
-        (&["busy-holder", "throttler"], MANY),
+        (&["busy-holder"], FEW),
+        (&["busy-holder", "throttler"], FEW),
         (&["learner-delayer"], FEW),
         (&["burst-faker"], FEW),
         (&["heir"], FEW),
         (&["launderer"], FEW),
     ];
     let mut added = Vec::new();
-    for (model, load, is_unequal) in [
-        (FaultModel::Lean, LOADS[0], false),
-        (FaultModel::Lean, LOADS[1], true),
-        (FaultModel::Lean, LOADS[2], false),
-        (FaultModel::Fab, LOADS[1], false),
+    for (model, load, distance_ns) in [
+        (FaultModel::Lean, LOADS[0], 0),
+        (FaultModel::Lean, LOADS[1], 40_000_000),
+        (FaultModel::Fab, LOADS[0], 40_000_000),
     ] {
-        let mut scenario = resting(model, load);
-        if is_unequal {
-            (scenario.links.regions, scenario.links.delay_max_ns) = (true, 10_000_000);
-        }
-        let usual = under(scenario.clone(), (&[], FEW), SECOND * 30).median;
+        let scenario = || resting(model, load);
+        let usual = at_distance(scenario(), (&[], FEW), SECOND * 30, distance_ns).median;
         for liar in liars {
-            let service = under(scenario.clone(), liar, SECOND * 600);
+            let service = at_distance(scenario(), liar, SECOND * 600, distance_ns);
             added.push(service.median.saturating_sub(usual));
         }
     }

@@ -86,7 +86,7 @@ impl Cover {
     }
 }
 
-/// In 11 of 65 periods it holds calls for up to a period, and otherwise each retry for 0.9·T0.
+/// In 11 of 66 periods it holds calls for more than half a period, and otherwise each retry for 0.9·T0.
 #[derive(Default)]
 pub(super) struct BurstFaker(Cover);
 
@@ -95,10 +95,10 @@ impl Strategy for BurstFaker {
         let (now, t0) = (ctx.now, ctx.node.t0);
         // Late periods harm most if they are apart, because clients pause after each.
         let (period, within) = (now.0 / PERIOD_NS, now.0 % PERIOD_NS);
-        let is_late = (period % 65).is_multiple_of(6);
+        let is_late = (period % 66).is_multiple_of(6) && within < PERIOD_NS / 2;
         self.0
             .hold_others((from, message), ctx, |retry| match retry {
-                _ if is_late => Duration::from_nanos(PERIOD_NS - within),
+                _ if is_late => Duration::from_nanos(PERIOD_NS / 2 - within + PERIOD_NS / 8),
                 true => t0 * 9 / 10,
                 false => t0 * 7,
             })

@@ -7,7 +7,7 @@ use twostep_engine::__private::host::{Bulletin, PeerMessage};
 use twostep_engine::__private::order::{Asked, parse_asked};
 use twostep_engine::__private::{Notice, Space};
 use twostep_engine::order::messages::{Answer, Content};
-use twostep_engine::types::{NodeId, Party};
+use twostep_engine::types::{Decree, NodeId, Party};
 
 use super::World;
 use super::queue::{NodeEvent, ScheduledEvent};
@@ -87,7 +87,7 @@ impl World<'_> {
             return Ok(());
         }
         match KINDS[usize::from(bytes[1])] {
-            "answer" => self.traffic.on_received(node, bytes.len()),
+            "answer" => self.traffic.on_received(node, Decree::NONE, bytes.len()),
             "notice" => self.traffic.on_notice(from, &bytes[2..]),
             _ => {}
         }

@@ -207,12 +207,15 @@ impl World<'_> {
             self.cut(others, one, lasting);
         }
         if let LeaderFault::Slow(by_ns) = fault {
-            self.network.slows.push(Slow {
-                from: leader,
-                by_ns,
-                until: self.now + lasting,
-            });
+            self.slow_down(leader, by_ns, lasting);
         }
+    }
+
+    /// All that this node sends takes this much longer.
+    #[doc(hidden)]
+    pub fn slow_down(&mut self, from: NodeId, by_ns: u64, lasting: Duration) {
+        let until = self.now + lasting;
+        self.network.slows.push(Slow { from, by_ns, until });
     }
 
     /// The journal of a node stores nothing for a while.

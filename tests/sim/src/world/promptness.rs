@@ -12,8 +12,8 @@ use crate::checkers::Violation;
 
 /// The lone calls that one client makes. A liar needs a few to show what it does.
 const CALLS: u32 = 3;
-/// What an accomplice sends in each T0/2.
-const ACCOMPLICE_BYTES: usize = 6 << 10;
+/// What an accomplice sends in each T0/2. That is less than the manual says a burst needs.
+const ACCOMPLICE_BYTES: usize = 3 << 10;
 
 /// How long a burst may last.
 const BURST_INTERVALS: u32 = 96;

@@ -10,8 +10,8 @@ use twostep_engine::types::{Decree, NodeId};
 pub(super) struct Traffic {
     /// For each decree: the bytes of all bodies up to it.
     ordered: Vec<u64>,
-    /// The bytes of whole bodies that each node has received, also in a repair.
-    received: BTreeMap<NodeId, u64>,
+    /// The bytes of whole bodies that each node has received, by decree. Those of a repair have none.
+    received: BTreeMap<(NodeId, Decree), u64>,
     /// What each node has last told its peers.
     space: BTreeMap<NodeId, Space>,
 }
@@ -23,17 +23,15 @@ impl Traffic {
 
     /// Shards do not count, because they are longer than their body by design.
     pub fn on_message(&mut self, node: NodeId, message: &Message<'_>) {
-        // A probe of the link has the decree 0.
         if let Message::Propose { decree, body, .. } | Message::Fetched { decree, body, .. } =
             message
-            && *decree > Decree::NONE
         {
-            self.on_received(node, body.len());
+            self.on_received(node, *decree, body.len());
         }
     }
 
-    pub fn on_received(&mut self, node: NodeId, bytes: usize) {
-        *self.received.entry(node).or_default() += bytes as u64;
+    pub fn on_received(&mut self, node: NodeId, decree: Decree, bytes: usize) {
+        *self.received.entry((node, decree)).or_default() += bytes as u64;
     }
 
     pub fn on_notice(&mut self, sender: NodeId, bytes: &[u8]) {
@@ -51,8 +49,11 @@ impl Traffic {
         self.ordered_bytes() - self.ordered[..count].last().unwrap_or(&0)
     }
 
+    /// A body counts once its decree is ordered, as it does in [`Traffic::ordered_after`].
     pub fn received_by(&self, node: NodeId) -> u64 {
-        self.received.get(&node).copied().unwrap_or(0)
+        let last = Decree(self.ordered.len() as u64);
+        let ordered = self.received.range((node, Decree::NONE)..=(node, last));
+        ordered.map(|(_, bytes)| bytes).sum()
     }
 
     pub fn space_of(&self, node: NodeId) -> Space {

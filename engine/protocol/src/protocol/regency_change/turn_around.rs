@@ -21,11 +21,9 @@ const STEPS: u32 = 4;
 const STEP_INTERVALS_MAX: u32 = 2;
 const SLOW_INTERVALS: u32 = 8;
 /// What the slowest links decide in an interval. A leader that decides as much is busy. Bytes.
-const BUSY_BYTES: u64 = 32 << 10;
+const BUSY_BYTES: u64 = 16 << 10;
 /// A leader counts as busy for at most this many intervals after a decree.
 const BUSY_INTERVALS_MAX: u32 = 8;
-/// A smaller body leaves within T0 on the slowest links. Bytes.
-const LARGE_BYTES: u64 = BUSY_BYTES / 2;
 /// The time that bodies took counts for one to two times this many intervals.
 const SENDING_INTERVALS: u32 = 64;
 
@@ -110,7 +108,7 @@ impl TurnAround {
         if self.has_long_wait {
             self.long_waits.on_decided(bytes.total);
         }
-        if bytes.largest >= LARGE_BYTES {
+        if bytes.largest >= BUSY_BYTES {
             let (_, [newer, _]) = &mut self.sending;
             newer.bytes = newer.bytes.max(bytes.largest);
         }

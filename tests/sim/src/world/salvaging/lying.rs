@@ -19,6 +19,7 @@ impl World<'_> {
     ///
     /// # Errors
     /// If true backups are refused, or a lie succeeds.
+    #[doc(hidden)]
     pub fn salvage_beside_a_liar(&mut self, seed: u64) -> Result<(), String> {
         let mut random = Random::fork(seed, "lying backup");
         let cluster = self.configuration.clone();
