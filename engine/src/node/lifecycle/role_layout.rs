@@ -1,7 +1,5 @@
 //! Which nodes have which roles, in a new cluster and after a change.
 
-use twostep_protocol::__private::Rule;
-
 use crate::configuration::{Configuration, Member, Roles, Successor};
 use crate::quorum::FaultModel;
 use crate::types::{NodeId, NodeSet};
@@ -63,7 +61,6 @@ pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
         let_newcomers_vote(next, nodes);
     }
     next.assign_roles(now, nodes);
-    keep_learners(next, now);
     if next.model == FaultModel::Lean || !stays_apart && next.members.iter().any(is_shared) {
         return;
     }
@@ -83,17 +80,6 @@ pub fn assign_roles(next: &mut Successor, now: &Configuration, nodes: NodeSet) {
     let candidates = staying.iter().filter(learns);
     let first = candidates.min_by_key(|node| *node != leader);
     next.first_leader = first.unwrap_or(next.first_leader);
-}
-
-/// A learner that stays in another role would take its state away before it is safe (epochs.md, "Late learners").
-fn keep_learners(next: &mut Successor, now: &Configuration) {
-    let has_liars = now.model() != FaultModel::Crash && next.model != FaultModel::Crash;
-    if has_liars && now.quorums().pulls_suffice() && Rule::SafeState.holds_in(now.version()) {
-        let staying = next.staying(now);
-        for node in now.learners().iter().filter(|it| staying.contains(*it)) {
-            next.members[usize::from(node.0)].roles.learner = true;
-        }
-    }
 }
 
 /// Whether a learner proposes in place of an acceptor. `Successor::assign_roles` never arranges that.

@@ -12,9 +12,12 @@ use crate::checkers::Violation;
 
 /// The lone calls that one client makes. A liar needs a few to show what it does.
 const CALLS: u32 = 3;
-/// What an accomplice sends in each T0/2. That is less than the manual says a burst needs.
-const ACCOMPLICE_BYTES: usize = 3 << 10;
-
+/// What an accomplice sends in each T0/2. By the manual, that buys the leader T0/8.
+const ACCOMPLICE_BYTES: usize = 1 << 10;
+/// What it sends in each T0/8 to fake a burst.
+const BURST_BYTES: usize = 6 << 10;
+/// For how many T0 nodes remember that bodies were slow (`docs/limits.md`).
+const REMEMBERED_T0: u32 = 256;
 /// How long a burst may last.
 const BURST_INTERVALS: u32 = 96;
 
@@ -26,6 +29,9 @@ impl World<'_> {
         let is_judged = judges.count() > self.configuration.f()
             && self.configuration.model() != FaultModel::Crash
             && self.byzantine.contains(self.leader());
+        if is_judged {
+            self.run(self.scenario.t0_max() * REMEMBERED_T0, |_| false)?;
+        }
         let mut liars = self.scenario.byzantine_nodes.iter();
         let has_accomplice = is_judged && liars.any(|liar| liar.strategies.contains(&SEEMS_BUSY));
         let mut accomplice = if has_accomplice {
@@ -76,7 +82,7 @@ impl World<'_> {
     fn find_lasting_excuse(&mut self, mut accomplice: Rogue) -> Result<Option<String>, Violation> {
         let (t0, regency) = (self.scenario.tuning.t0, self.regencies.last().copied());
         let is_replaced = |world: &World<'_>| world.regencies.last().copied() != regency;
-        let load = (ACCOMPLICE_BYTES, t0 / 8);
+        let load = (BURST_BYTES, t0 / 8);
         let (until, mut slow) = (self.now + t0 * BURST_INTERVALS * 2, 0);
         self.reached.note("leader with a busy accomplice");
         while self.now < until && !is_replaced(self) {

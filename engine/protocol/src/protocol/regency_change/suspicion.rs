@@ -37,6 +37,9 @@ use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, NodeId, Regency, Time, earlier};
 
+/// The shortest time between two ticks for a postponed wait.
+const POSTPONED_MIN: Duration = Duration::from_millis(1);
+
 pub(crate) struct Suspicion {
     pub pacemaker: Pacemaker,
     pub waiting: WaitingRequests,
@@ -206,12 +209,14 @@ impl Suspicion {
         let overdue = self
             .waiting
             .deadline(self.progress, self.request_patience());
+        // While this node executes, each tick postpones the waits. A deadline just ahead would never be reached.
+        let least = self.executed_at.map_or(Time(0), |at| at + POSTPONED_MIN);
+        let waits = earlier(overdue, self.turn_around.deadline()).map(|at| at.max(least));
         let ask_at = self.ask_at.map(|(at, _)| at);
         [
-            overdue,
+            waits,
             resend,
             ask_at,
-            self.turn_around.deadline(),
             self.relay_at,
             self.review_at.map(|(at, _)| at),
             self.lacking.deadline(),
@@ -240,7 +245,8 @@ impl RegencyChange {
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
         let judge = &mut suspicion.turn_around;
-        judge.on_learned(std::mem::take(&mut ordering.learned_bytes), turn);
+        let learned = std::mem::take(&mut ordering.learned_bytes);
+        judge.on_learned(learned, suspicion.waiting.oldest_told(), turn);
         let allowance = judge.allowance(step, turn);
         // Only a T0 far below the default is shorter than the pace of empty decrees.
         let for_fill = fill_time.saturating_sub(member.t0());
@@ -258,7 +264,8 @@ impl RegencyChange {
         }
         if common > suspicion.common {
             suspicion.common = common;
-            suspicion.turn_around.on_progress(now);
+            let timed = suspicion.pacemaker.waited(now);
+            suspicion.turn_around.on_progress(timed, turn);
             suspicion.pacemaker.on_progress(now, common);
         }
         let leader = member.configuration.leader(ordering.regency);

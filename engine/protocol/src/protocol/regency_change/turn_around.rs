@@ -1,8 +1,8 @@
 //! Whether the leader is slower than the others would be (protocol.md section 4, "Turn-around").
 //!
 //! Any decree restarts the timer, also an empty one. So a proposer also limits how long a retry waits, and
-//! how long the leader's pings take. A leader that has little to decide gets T, and an [`allowance`] for the proposer's own steps. A liar can
-//! make itself busy and stretch the timer, so [`LongWaits`] counts each wait above T0, with no excuse.
+//! how long the leader's pings take. A retry gets T, the [`allowance`], and the time for what the leader decides meanwhile. A liar
+//! can make itself busy and stretch the allowance, so [`LongWaits`] counts each wait above T0, with no excuse.
 
 use std::time::Duration;
 
@@ -34,7 +34,9 @@ pub(super) struct TurnAround {
     /// When to sample the waits again.
     samples_at: Option<Time>,
     period_end: Option<Time>,
-    progress_at: Time,
+    /// What this node has learned since the last progress.
+    unacknowledged_bytes: u64,
+    /// Up to here, the bytes that the leader got decided explain a wait.
     busy_until: Time,
     /// Since when work waits without progress. It outlasts regencies, because a slow body may cost a leader.
     waiting_since: Option<Time>,
@@ -50,9 +52,12 @@ pub(super) struct TurnAround {
     due: Option<Time>,
 }
 
-/// The longest wait for progress in a span of time, and the largest body.
+/// What a span of time has shown of the time that bodies take.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sending {
+    /// The longest run of the timer that the bytes of its progress explain.
+    explained: Duration,
+    /// The longest wait for progress and the largest body. If a body costs a leader, the next one may decide a small one first.
     waited: Duration,
     bytes: u64,
 }
@@ -98,13 +103,15 @@ impl TurnAround {
         earlier(self.due, earlier(self.samples_at, self.period_end))
     }
 
-    pub fn on_learned(&mut self, bytes: LearnedBytes, turn: &Turn<'_>) {
+    /// `oldest`: since when the leader has known of the oldest retry.
+    pub fn on_learned(&mut self, bytes: LearnedBytes, oldest: Option<Time>, turn: &Turn<'_>) {
         if bytes.total == 0 {
             return;
         }
         let (now, member) = (turn.now, turn.member);
-        let busy_until = self.busy_until.max(now) + time_for(bytes.total, member);
+        let busy_until = self.busy_until.max(oldest.unwrap_or(now)) + time_for(bytes.total, member);
         self.busy_until = busy_until.min(now + member.interval() * BUSY_INTERVALS_MAX);
+        self.unacknowledged_bytes += bytes.total;
         if self.has_long_wait {
             self.long_waits.on_decided(bytes.total);
         }
@@ -118,11 +125,13 @@ impl TurnAround {
         self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(now));
     }
 
-    /// n_l − f learners have acknowledged more.
-    pub fn on_progress(&mut self, now: Time) {
-        self.progress_at = now;
+    /// The timer had run for `timed` when n_l − f learners acknowledged more.
+    pub fn on_progress(&mut self, timed: Duration, turn: &Turn<'_>) {
+        let now = turn.now;
+        let for_bytes = time_for(std::mem::take(&mut self.unacknowledged_bytes), turn.member);
         let since = self.waiting_since.take().unwrap_or(now);
         let (_, [newer, _]) = &mut self.sending;
+        newer.explained = newer.explained.max(timed.min(for_bytes));
         newer.waited = newer.waited.max(now.since(since));
     }
 
@@ -134,9 +143,9 @@ impl TurnAround {
             self.sending = (now, [Sending::default(), newer]);
         }
         self.own_allowance = allowance(step, member.t0(), member.interval());
-        // If a large body costs a leader, the next one may decide a small one first.
         let for_bytes = time_for(newer.bytes.max(older.bytes), member);
         let sending = newer.waited.max(older.waited).min(for_bytes);
+        let sending = sending.max(newer.explained).max(older.explained);
         allowance(step + sending, member.t0(), member.interval())
     }
 
@@ -172,7 +181,7 @@ impl TurnAround {
         self.has_come(due, turn.now)
     }
 
-    /// As another proposer: whether a leader that is not busy is too slow.
+    /// As another proposer: whether the leader is slower than its work explains.
     pub fn is_slow(
         &mut self,
         waiting: &WaitingRequests,
@@ -181,22 +190,21 @@ impl TurnAround {
         turn: &Turn<'_>,
     ) -> bool {
         let (now, interval) = (turn.now, turn.member.interval());
-        let limit = pacemaker.timeout() + self.own_allowance;
+        let limit = pacemaker.timeout() + pacemaker.allowance();
         if now + interval <= self.busy_until {
             self.slow_since = None;
         }
         let since = waiting.oldest_told().filter(|_| own.executed.is_some());
-        // Without progress a large body may be on its way, and the timer judges.
-        let due = since.map(|since| since + limit);
-        let due = due.filter(|due| *due <= self.progress_at);
-        let due = due.map(|due| due.max(self.busy_until));
+        let due = since.map(|since| self.busy_until.max(since) + limit);
         let is_late = self.has_come(due, now);
         self.late = since.filter(|_| is_late).map(|since| {
             let known = self.late.filter(|late| late.0 == since);
             known.unwrap_or((since, own.common))
         });
         let is_left_out = |(_, common)| own.executed >= Some(common);
-        self.is_distant(own.trips, (limit, interval), now) || self.late.is_some_and(is_left_out)
+        let ping_limit = pacemaker.timeout() + self.own_allowance;
+        self.is_distant(own.trips, (ping_limit, interval), now)
+            || self.late.is_some_and(is_left_out)
     }
 
     fn has_come(&mut self, due: Option<Time>, now: Time) -> bool {
