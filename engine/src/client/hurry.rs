@@ -14,8 +14,9 @@ use crate::types::Time;
 const BYTES_MAX: usize = 256 << 10;
 /// How long a hurry lasts after the last slow call, in `retry`.
 const LASTS: u32 = 20;
-/// The pause after a hurry that did not help, in `retry`.
-const PAUSE: u32 = 10;
+/// The pause after a hurry that did not help, in `retry`. Each hurry loads full links with retries, so it is as long as it can be:
+/// the late periods that a leader may have, each with one pause, must cover less than half of the time.
+const PAUSE: u32 = 32;
 
 /// A number of calls, and their bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn most_calls_are_hurried_if_that_helps_and_few_if_not() {
         assert_eq!(hurried_and_slow(MS * 250), (1000, 100));
-        assert!((300..=400).contains(&hurried_and_slow(MS * 500).0));
+        assert!((100..=200).contains(&hurried_and_slow(MS * 500).0));
     }
 
     #[test]

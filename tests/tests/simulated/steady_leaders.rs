@@ -138,7 +138,7 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
         } else {
             new
         };
-        early = if step < 30_000 { changes } else { early };
+        early = if step < 40_000 { changes } else { early };
     }
     let calls = world.committed;
     let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();

@@ -86,26 +86,26 @@ impl Cover {
     }
 }
 
-/// In 11 of 66 periods it holds calls for more than half a period, and otherwise each retry for 0.9·T0.
+/// In 11 of 66 periods it holds calls for more than half a period, and otherwise each retry for 0.9·T.
 #[derive(Default)]
 pub(super) struct BurstFaker(Cover);
 
 impl Strategy for BurstFaker {
     fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
-        let (now, t0) = (ctx.now, ctx.node.t0);
+        let (now, timeout) = (ctx.now, ctx.node.timeout);
         // Late periods harm most if they are apart, because clients pause after each.
         let (period, within) = (now.0 / PERIOD_NS, now.0 % PERIOD_NS);
         let is_late = (period % 66).is_multiple_of(6) && within < PERIOD_NS / 2;
         self.0
             .hold_others((from, message), ctx, |retry| match retry {
                 _ if is_late => Duration::from_nanos(PERIOD_NS / 2 - within + PERIOD_NS / 8),
-                true => t0 * 9 / 10,
-                false => t0 * 7,
+                true => timeout * 9 / 10,
+                false => timeout * 7,
             })
     }
 }
 
-/// It holds each call for four T0. The accomplice has made earlier leaders as slow.
+/// It holds each call for four intervals. The accomplice has made earlier leaders as slow.
 #[derive(Default)]
 pub(super) struct Heir(Cover);
 
