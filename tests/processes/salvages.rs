@@ -250,3 +250,39 @@ fn a_restore_names_the_decrees_that_rest_on_one_backup() {
     assert!(!said.contains("Decrees 1 to"), "{said}");
     assert_eq!(order(&new), numbers(0..3));
 }
+
+/// Two runs from the same directories give the false backup a true snapshot, and other decrees after it.
+#[test]
+fn decrees_after_the_snapshot_of_a_backup_displace_no_certified_ones() {
+    let mut old = Testnet::running(4, &format!("{SMALL} {ORDERING}"));
+    let back_up = |old: &Testnet, name: &str| {
+        let decree = within(old, "cluster snapshot --cluster admin-0").stdout;
+        within(
+            old,
+            &format!("backup {name} --dir node-0 --decree {decree}"),
+        )
+        .ok();
+    };
+    append(&old.client(0), "", numbers(0..3)).ok();
+    back_up(&old, "false");
+    (0..4).for_each(|node| old.kill(node));
+    let copies = tempfile::tempdir().unwrap();
+    let copy = |node: usize| copies.path().join(node.to_string());
+    (0..4).for_each(|node| copy_folder(&old.node(node), &copy(node)));
+    for (name, more) in [("fork", 7..10), ("true", 3..6)] {
+        old.restart(0..4);
+        append(&old.client(0), "", numbers(more)).ok();
+        back_up(&old, name);
+        for node in 0..4 {
+            old.kill(node);
+            fs::remove_dir_all(old.node(node)).unwrap();
+            copy_folder(&copy(node), &old.node(node));
+        }
+    }
+    let path = |name: &str| old.dir.path().join(name);
+    fs::remove_file(path("false/manifest")).unwrap();
+    fs::remove_dir_all(path("false/order")).unwrap();
+    copy_folder(&path("fork/order"), &path("false/order"));
+    let (new, _) = restore(&old, "false true");
+    assert_eq!(order(&new), numbers(0..6));
+}

@@ -4,6 +4,7 @@ use twostep_crypto::Identity;
 use twostep_net::{Idle, Sleeper};
 use twostep_protocol::certificates::{CertificateVerifier, prove_birth};
 
+use super::held_snapshot::HeldSnapshot;
 use super::pages::{FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth};
 use super::*;
 use crate::configuration::testing::{cluster, identity};
@@ -140,4 +141,16 @@ fn the_newest_announcement_of_the_node_itself_says_where_it_is() {
         discovery.on_announcement(announcement(number, address).sign(&now, &identity(signer)));
         assert_eq!(discovery.addresses()[0].1.to_string(), expected);
     }
+}
+
+#[test]
+fn only_a_learner_itself_can_say_that_it_holds_a_snapshot_and_only_for_one_epoch() {
+    let now = first(FaultModel::Fab);
+    let next = prove_birth(&now, &birth(&now, |node| keys(node, 0))).unwrap();
+    let [learner, other, acceptor] = [1, 2, 5].map(NodeId);
+    let word = |node| HeldSnapshot::sign(&now, node, &keys(node, 0));
+    assert!(word(learner).is_of(&now, learner));
+    assert!(!word(learner).is_of(&now, other));
+    assert!(!word(learner).is_of(&next, learner));
+    assert!(!word(acceptor).is_of(&now, acceptor));
 }
