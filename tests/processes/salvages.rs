@@ -283,6 +283,6 @@ fn decrees_after_the_snapshot_of_a_backup_displace_no_certified_ones() {
     fs::remove_file(path("false/manifest")).unwrap();
     fs::remove_dir_all(path("false/order")).unwrap();
     copy_folder(&path("fork/order"), &path("false/order"));
-    let (new, _) = restore(&old, "false true");
+    let (new, _) = restore(&old, "false true --partial");
     assert_eq!(order(&new), numbers(0..6));
 }

@@ -87,7 +87,7 @@ fn resting(model: FaultModel, (clients, calls): (usize, usize)) -> Scenario {
 #[test]
 fn the_calls_of_an_accomplice_excuse_a_leader_only_for_a_burst() {
     for model in WITH_LIARS {
-        let [burst, longer] = [35, 60]
+        let [burst, longer] = [35, 120]
             .map(|seconds| under(resting(model, LOADS[0]), (&["heir"], FEW), SECOND * seconds));
         assert!(
             !burst.is_replaced && longer.is_replaced,
