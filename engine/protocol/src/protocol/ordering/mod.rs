@@ -83,7 +83,7 @@ pub enum DiskHistory {
     Rejoined,
 }
 
-/// The bytes of the bundles in some decrees, and in the largest of them.
+/// The bytes of the bundles in some decrees that are not small, and in the largest of them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LearnedBytes {
     pub total: u64,
@@ -91,7 +91,13 @@ pub(crate) struct LearnedBytes {
 }
 
 impl LearnedBytes {
+    /// A leader with a backlog fills its decrees, so a smaller one is no sign of full links.
+    const SMALL: usize = 1 << 10;
+
     fn add(&mut self, bytes: usize) {
+        if bytes < Self::SMALL {
+            return;
+        }
         self.total += bytes as u64;
         self.largest = self.largest.max(bytes as u64);
     }
