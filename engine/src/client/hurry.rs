@@ -14,8 +14,8 @@ use crate::types::Time;
 const BYTES_MAX: usize = 256 << 10;
 /// How long a hurry lasts after the last slow call, in `retry`.
 const LASTS: u32 = 20;
-/// The pause after a hurry that did not help, in `retry`. Each hurry loads full links with retries, so it is as long as it can be:
-/// the late periods that a leader may have, each with one pause, must cover less than half of the time.
+/// The pause after a hurry that did not help, in `retry`. Hurries burden full links, so clients pause long.
+/// But a leader can cause one pause in each late period, and all of these must cover less than half of the time.
 const PAUSE: u32 = 32;
 
 /// A number of calls, and their bytes.

@@ -75,7 +75,7 @@ pub(super) struct Node {
     pub lacks_state: bool,
     /// The newest certified checkpoint that the node knows.
     pub low: Decree,
-    /// The newest snapshot of which it knows a certificate.
+    /// The node knows a certificate for this snapshot, and for no later one.
     pub certified_snapshot: Decree,
     /// How long the node waits for its leader, if it is a proposer.
     pub timeout: Duration,

@@ -89,6 +89,7 @@ fn a_node_that_leaves_waits_for_a_needed_learner() {
         );
         world.clear_intercepts();
         finish(&mut world).unwrap();
+        assert_eq!(world.configuration().epoch().0, 1, "{model}");
         assert_eq!(world.journal_of(NodeId(2)), None, "{model}: it has left");
     }
 }
