@@ -223,7 +223,8 @@ impl RestoreFlags {
             print_notice!("Votes have settled {voted} of its decrees.");
         }
         for Unconfirmed { decrees, backups } in &tail.unconfirmed {
-            let (first, last) = (decrees.start, decrees.end - 1);
+            let first = decrees.start;
+            let last = decrees.end - 1;
             print_notice!(
                 "Decrees {first} to {last} rest on the word of {} alone.",
                 names(backups)

@@ -104,6 +104,16 @@ pub mod __private {
         world.jump_timers(node, by);
     }
 
+    pub fn slow_down(world: &mut World<'_>, node: NodeId, by_ns: u64, lasting: Duration) {
+        world.slow_down(node, by_ns, lasting);
+    }
+
+    /// # Errors
+    /// If true backups are refused, or a lie succeeds.
+    pub fn salvage_beside_a_liar(world: &mut World<'_>, seed: u64) -> Result<(), String> {
+        world.salvage_beside_a_liar(seed)
+    }
+
     pub fn vote_ahead(world: &World<'_>, node: NodeId) -> Option<Duration> {
         world.vote_ahead(node)
     }

@@ -101,7 +101,8 @@ impl Disasters {
     /// Whether `is_candidate` ever rules an acknowledged value out, if one liar joins the correct survivors to n − f
     /// or more. `lies` says of each regency whether that liar leads it.
     fn is_deceived(&self, lies: &[bool], is_candidate: CandidateRule) -> bool {
-        let (liar, absent) = (NodeId(20), NodeId(21));
+        let liar = NodeId(20);
+        let absent = NodeId(21);
         let leader = |regency: Regency| match lies.get(usize::try_from(regency.0).unwrap()) {
             Some(false) => absent,
             _ => liar,
@@ -213,7 +214,8 @@ fn a_lying_backup_hides_no_acknowledged_value(form: Form) {
         |testimony, quorums, value, leader| testimony.may_be_acknowledged(quorums, value, leader);
     let believing: CandidateRule = |testimony, quorums, value, _| {
         let votes = testimony.claims.iter().filter_map(|it| {
-            let (psn, value) = (it.regency?, it.value);
+            let psn = it.regency?;
+            let value = it.value;
             Some(Reported { psn, value })
         });
         salvageable(quorums, testimony.witnesses.len(), &Vec::from_iter(votes)).contains(&value)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet};
+use twostep_sim::__private::slow_down;
 use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::factory::Honest;
 use twostep_sim::scenario::Scenario;
@@ -49,7 +50,7 @@ fn at_distance(
     let liars = Vec::from_iter((!strategies.is_empty()).then(|| ByzantineNode::new(0, strategies)));
     let liars = ByzantineNodes::new(liars, 1);
     let mut world = World::new(scenario, 1, &liars, false);
-    world.slow_down(NodeId(3), distance_ns, lasting * 2);
+    slow_down(&mut world, NodeId(3), distance_ns, lasting * 2);
     world.set_clients_busy(false);
     let mut accomplice = rogue(&mut world);
     let mut help = |world: &mut World<'_>, lasting| {
@@ -61,7 +62,8 @@ fn at_distance(
     help(&mut world, SECOND * 5);
     world.keep_observed();
     let before = world.committed;
-    let (mut seconds, mut lied) = (0, 0);
+    let mut seconds = 0;
+    let mut lied = 0;
     while seconds < lasting.as_secs() && seconds < 3 * lied + 20 {
         help(&mut world, SECOND);
         seconds += 1;
@@ -135,7 +137,8 @@ fn beside_spikes(strategies: &[&'static str], mbits: usize, per_cent: usize) -> 
     let liars = Vec::from_iter((!strategies.is_empty()).then(|| ByzantineNode::new(2, strategies)));
     let liars = ByzantineNodes::new(liars, 1);
     let mut world = World::new(scenario, 1, &liars, false);
-    let (mut accomplice, mut led) = (rogue(&mut world), 0);
+    let mut accomplice = rogue(&mut world);
+    let mut led = 0;
     // The leader sends three copies.
     let capacity = mbits * 1_000_000 / 8 / 3;
     world.keep_observed();
@@ -156,7 +159,8 @@ fn beside_spikes(strategies: &[&'static str], mbits: usize, per_cent: usize) -> 
         }
         pass(&mut world, SECOND);
     }
-    let (median, changes) = (median_and_longest(&mut world).0, world.regency_changes());
+    let median = median_and_longest(&mut world).0;
+    let changes = world.regency_changes();
     println!(
         "{strategies:?}, {mbits} Mbit/s, {per_cent} %: {median:?}, led {led} s, {changes} changes"
     );

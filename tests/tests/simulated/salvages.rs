@@ -1,5 +1,6 @@
 //! Disasters in mixed worlds.
 
+use twostep_sim::__private::salvage_beside_a_liar;
 use twostep_sim::factory::Honest;
 use twostep_sim::world::World;
 
@@ -26,7 +27,7 @@ fn no_lie_in_one_backup_forges_or_displaces_an_operation() {
         let mut world = World::new(scenario, 1, &Honest, false);
         for calls in [10, 30, 50] {
             assert_eq!(world.run(SECOND, |it| it.committed >= calls), Ok(true));
-            assert_eq!(world.salvage_beside_a_liar(calls), Ok(()), "{model}");
+            assert_eq!(salvage_beside_a_liar(&mut world, calls), Ok(()), "{model}");
         }
         let [named, outvoted] =
             ["lying backup named", "lying backup outvoted"].map(|it| world.reached.times(it));

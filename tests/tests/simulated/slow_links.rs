@@ -57,7 +57,8 @@ fn throughput_after(settling: u64, scenario: Scenario) -> (u64, u64) {
         world.run(lasting, |_| false).expect("clean");
         world.committed
     };
-    let (before, seconds) = (run(settling), 5);
+    let before = run(settling);
+    let seconds = 5;
     let committed = run(seconds) - before;
     (committed / seconds, world.regency_changes())
 }

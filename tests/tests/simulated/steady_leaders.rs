@@ -103,13 +103,15 @@ fn later_large_calls_on_slow_links_leave_once_and_depose_nobody() {
     const BYTES: usize = 200 << 10;
     for model in MODELS {
         let mut world = World::new(with_links(lan(model, 4, 64), 250, 4), 1, &Honest, false);
-        let (mut client, nodes) = (rogue(&mut world), world.configuration().nodes());
+        let mut client = rogue(&mut world);
+        let nodes = world.configuration().nodes();
         world.set_clients_busy(false);
         client.send(&mut world, nodes, true, (1, BYTES));
         for call in 0..10 {
             pass(&mut world, SECOND * 5);
             let leader = world.leader();
-            let (sent, changes) = (world.sent_bytes(End::Node(leader)), world.regency_changes());
+            let sent = world.sent_bytes(End::Node(leader));
+            let changes = world.regency_changes();
             client.send(&mut world, NodeSet::one(leader), false, (1, BYTES));
             world.ask(0, 20);
             pass(&mut world, SECOND * 5);
@@ -127,7 +129,8 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
     let model = scenario.model;
     let open = scenario.clients.count * scenario.clients.sessions * scenario.clients.pipeline;
     let mut world = World::new(scenario, 1, &Honest, false);
-    let (mut changes, mut early) = (0, 0);
+    let mut changes = 0;
+    let mut early = 0;
     // In mode `crash` each proposer that suspects enters a regency of its own, and only the highest leads.
     for step in 0..60_000 {
         let before = world.regency_changes();

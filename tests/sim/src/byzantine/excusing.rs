@@ -68,7 +68,8 @@ impl Cover {
         let (&Message::Submit { retry, bundle }, true) = (message, ctx.node.leads()) else {
             return true;
         };
-        let (now, t0) = (ctx.now, ctx.node.t0);
+        let now = ctx.now;
+        let t0 = ctx.node.t0;
         self.helped.take_if(|(_, last)| now.since(*last) > t0 * 4);
         if is_of_accomplice(bundle, ctx) {
             self.helped.get_or_insert((now, now)).1 = now;
@@ -92,9 +93,11 @@ pub(super) struct BurstFaker(Cover);
 
 impl Strategy for BurstFaker {
     fn on_receive(&mut self, from: Party, message: &Message<'_>, ctx: &mut Context<'_>) -> bool {
-        let (now, timeout) = (ctx.now, ctx.node.timeout);
+        let now = ctx.now;
+        let timeout = ctx.node.timeout;
         // Late periods harm most if they are apart, because clients pause after each.
-        let (period, within) = (now.0 / PERIOD_NS, now.0 % PERIOD_NS);
+        let period = now.0 / PERIOD_NS;
+        let within = now.0 % PERIOD_NS;
         let is_late = (period % 66).is_multiple_of(6) && within < PERIOD_NS / 2;
         self.0
             .hold_others((from, message), ctx, |retry| match retry {

@@ -212,8 +212,7 @@ impl World<'_> {
     }
 
     /// All that this node sends takes this much longer.
-    #[doc(hidden)]
-    pub fn slow_down(&mut self, from: NodeId, by_ns: u64, lasting: Duration) {
+    pub(crate) fn slow_down(&mut self, from: NodeId, by_ns: u64, lasting: Duration) {
         let until = self.now + lasting;
         self.network.slows.push(Slow { from, by_ns, until });
     }

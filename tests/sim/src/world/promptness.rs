@@ -80,13 +80,16 @@ impl World<'_> {
 
     /// The accomplice sends so much that it looks like a burst. The manual gives such a leader 48 s.
     fn find_lasting_excuse(&mut self, mut accomplice: Rogue) -> Result<Option<String>, Violation> {
-        let (t0, regency) = (self.scenario.tuning.t0, self.regencies.last().copied());
+        let t0 = self.scenario.tuning.t0;
+        let regency = self.regencies.last().copied();
         let is_replaced = |world: &World<'_>| world.regencies.last().copied() != regency;
         let load = (BURST_BYTES, t0 / 8);
-        let (until, mut slow) = (self.now + t0 * BURST_INTERVALS * 2, 0);
+        let until = self.now + t0 * BURST_INTERVALS * 2;
+        let mut slow = 0;
         self.reached.note("leader with a busy accomplice");
         while self.now < until && !is_replaced(self) {
-            let (committed, asked) = (self.committed, self.now);
+            let committed = self.committed;
+            let asked = self.now;
             self.ask(0, 1);
             accomplice.keep_busy(self, load, self.rest_bound(), |world| {
                 world.committed > committed

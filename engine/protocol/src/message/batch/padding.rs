@@ -95,7 +95,8 @@ mod tests {
     }
 
     fn parse(body: Vec<u8>, configuration: &Configuration) -> Batch {
-        let (scope, limits) = (configuration.scope(), configuration.limits());
+        let scope = configuration.scope();
+        let limits = configuration.limits();
         let parsed = Batch::parse(Body::from_vec(body), &scope, limits, |_, _| {
             Ok::<(), Malformed>(())
         });
@@ -107,10 +108,8 @@ mod tests {
         let client = testing::client();
         let id = client.public().client_id();
         for configuration in [testing::four_lean(), testing::six(Admission::Mac)] {
-            let (scope, bound) = (
-                configuration.scope(),
-                AuthenticatorBound::of(&configuration),
-            );
+            let scope = configuration.scope();
+            let bound = AuthenticatorBound::of(&configuration);
             let is_lean = configuration.model() == FaultModel::Lean;
             let keys = vec![MacKey::from_bytes([1; 32]); configuration.voting().len()];
             let bundle = testing::bundle(&scope, id, [testing::request(1)], |writer| {

@@ -120,7 +120,8 @@ impl Ordering {
             verifies,
             wanted,
         } = uses;
-        let (member, vote) = (turn.member, proposal.vote);
+        let member = turn.member;
+        let vote = proposal.vote;
         let seal = proposal.seal.map(|seal| *seal);
         if votes && !member.is_genuine(vote, seal) {
             return Err(Refusal::BadSeal);
@@ -454,7 +455,8 @@ mod tests {
                 voted.push(*decree);
             }
         });
-        let (scope, client) = (testing::six(Admission::Signed).scope(), testing::client());
+        let scope = testing::six(Admission::Signed).scope();
+        let client = testing::client();
         let signed = |seq| {
             let id = client.public().client_id();
             testing::bundle(&scope, id, [testing::request(seq)], |writer| {
@@ -469,7 +471,8 @@ mod tests {
         let configuration = testing::six(Admission::Signed);
         let mut body = batch.body().to_vec();
         body[batch.body().len() - 20] ^= 1;
-        let (scope, limits) = (configuration.scope(), configuration.limits());
+        let scope = configuration.scope();
+        let limits = configuration.limits();
         Batch::parse(Body::from_vec(body), &scope, limits, |_, _| {
             Ok::<(), Malformed>(())
         })

@@ -108,7 +108,8 @@ impl TurnAround {
         if bytes.total == 0 {
             return;
         }
-        let (now, member) = (turn.now, turn.member);
+        let now = turn.now;
+        let member = turn.member;
         let busy_until = self.busy_until.max(oldest.unwrap_or(now)) + time_for(bytes.total, member);
         self.busy_until = busy_until.min(now + member.interval() * BUSY_INTERVALS_MAX);
         self.unacknowledged_bytes += bytes.total;
@@ -137,7 +138,8 @@ impl TurnAround {
 
     /// The allowance for this node's own `step`, and for the time that bodies have lately taken.
     pub fn allowance(&mut self, step: Duration, turn: &Turn<'_>) -> Duration {
-        let (now, member) = (turn.now, turn.member);
+        let now = turn.now;
+        let member = turn.member;
         let (since, [newer, older]) = self.sending;
         if now.since(since) >= member.interval() * SENDING_INTERVALS {
             self.sending = (now, [Sending::default(), newer]);
@@ -156,7 +158,8 @@ impl TurnAround {
         own: Measured,
         turn: &Turn<'_>,
     ) -> bool {
-        let (now, member) = (turn.now, turn.member);
+        let now = turn.now;
+        let member = turn.member;
         let is_too_often = self.long_waits.judge(own.leader, now, member);
         let t0 = member.t0();
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
@@ -189,7 +192,8 @@ impl TurnAround {
         own: Measured,
         turn: &Turn<'_>,
     ) -> bool {
-        let (now, interval) = (turn.now, turn.member.interval());
+        let now = turn.now;
+        let interval = turn.member.interval();
         let limit = pacemaker.timeout() + pacemaker.allowance();
         if now + interval <= self.busy_until {
             self.slow_since = None;

@@ -96,7 +96,8 @@ fn compare_orders(evidence: &mut Evidence<'_>, tail: &mut Settlement) -> Result<
     let held = RangeSet::from_iter(sources.iter().flat_map(|it| it.held.iter().cloned()));
     let unproved = RangeSet::from_iter(proved.gaps(&before));
     for decree in unproved.intersection(&held).flatten() {
-        let (mut first, mut backups) = (None, Vec::new());
+        let mut first = None;
+        let mut backups = Vec::new();
         for (place, source) in sources.iter().enumerate() {
             if !source.held.contains(&decree) {
                 continue;
@@ -135,16 +136,16 @@ fn note_unconfirmed(all: &mut Vec<Unconfirmed>, decree: u64, backups: Vec<PathBu
 impl Audit<'_, '_> {
     /// Returns false if the order ends before this decree.
     fn takes(&mut self, decree: u64, pick: Pick, few: &mut Vec<Unconfirmed>) -> io::Result<bool> {
-        let (hearing, epoch) = (
-            self.evidence.hear(decree)?,
-            self.evidence.epoch(decree).clone(),
-        );
-        let (candidates, backups) = (hearing.candidates(), hearing.backups(pick.value));
+        let hearing = self.evidence.hear(decree)?;
+        let epoch = self.evidence.epoch(decree).clone();
+        let candidates = hearing.candidates();
+        let backups = hearing.backups(pick.value);
         if self.has_quorum
             && !self.choices.disputed.contains_key(&decree)
             && let Some(rival) = candidates.iter().find(|it| **it != pick.value)
         {
-            let (one, other) = (names(&backups), names(&hearing.backups(*rival)));
+            let one = names(&backups);
+            let other = names(&hearing.backups(*rival));
             return Err(io::Error::other(format!(
                 "the backups conflict in decree {decree}: {one} and {other} have different values, and either may have been \
                  acknowledged. Add the backup of another node, or leave out the one that you distrust"

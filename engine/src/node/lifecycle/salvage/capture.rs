@@ -133,7 +133,8 @@ impl Capture<'_> {
         let Some(witness) = witness else {
             return Ok(());
         };
-        let (config, plan) = (self.config, self.plan.take());
+        let config = self.config;
+        let plan = self.plan.take();
         let signer = (
             &*config.cluster.configuration,
             config.node,

@@ -269,14 +269,13 @@ impl Salvage {
             .iter()
             .filter(|it| it.had_order && !it.has_proved_order());
         let unproved = Vec::from_iter(unproved.map(|it| it.folder.clone()));
-        let (base, order) = (self.base(), copy.join(ORDER_FOLDER));
+        let base = self.base();
+        let order = copy.join(ORDER_FOLDER);
         if unproved.is_empty() || self.sources.len() == 1 || !file_system::exists(&order) {
             return Ok(());
         }
-        let (epochs, results) = (
-            furthest(&self.sources).epochs(),
-            base.snapshot.map(|it| it.results),
-        );
+        let epochs = furthest(&self.sources).epochs();
+        let results = base.snapshot.map(|it| it.results);
         backed_up::verify(&order, &epochs, base.start(), results).map(drop).map_err(|why| {
             let names = names(&unproved);
             let what = format!(

@@ -120,7 +120,8 @@ impl<'a> Evidence<'a> {
     }
 
     pub fn settle(&mut self, start: Origin, choices: &Choices) -> io::Result<Settlement> {
-        let (certified, newest) = (self.certified(), self.newest_epoch());
+        let certified = self.certified();
+        let newest = self.newest_epoch();
         let last_certified = certified.keys().next_back().copied().unwrap_or(0);
         let learned = self
             .sources
@@ -283,7 +284,8 @@ impl<'a> Evidence<'a> {
 
     /// What one source says of a decree.
     fn claim(&mut self, place: usize, decree: u64) -> io::Result<Option<Claim>> {
-        let (source, epoch) = (&self.sources[place], self.epoch(decree).epoch().0);
+        let source = &self.sources[place];
+        let epoch = self.epoch(decree).epoch().0;
         let tail = &source.tail;
         let vote = tail
             .votes

@@ -108,8 +108,10 @@ impl Today<'_, '_> {
     /// None if the importer has retransmitted. On narrow links such copies vary the time of a burst by more
     /// than a half, also without any neighbour.
     pub(super) fn time_burst(&mut self) -> Verdict<Option<TimedBurst>> {
-        let (world, burst) = (&mut *self.world, self.plan.burst);
-        let (began, ordered) = (world.now, world.traffic.ordered_bytes());
+        let world = &mut *self.world;
+        let burst = self.plan.burst;
+        let began = world.now;
+        let ordered = world.traffic.ordered_bytes();
         let retransmitted = world.clients[IMPORTER].retransmitted_bundles();
         let bulk = world.clients[IMPORTER].scheduled.bulk.as_mut();
         let bulk = bulk.expect("the importer has a producer");

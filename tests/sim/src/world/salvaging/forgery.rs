@@ -95,7 +95,8 @@ pub(super) fn read_tail(backup: &Path) -> Outcome<Vec<(Entry, Vec<u8>)>> {
 /// Rewrites the tail. Returns the value that must never be restored, if the lie has one.
 pub(super) fn forge(backup: &Path, lie: Lie, liar: &Liar<'_>) -> Outcome<Option<[u8; 32]>> {
     let mut entries = liar.true_tail.clone();
-    let (scope, epoch) = (liar.cluster.scope(), liar.cluster.epoch().0);
+    let scope = liar.cluster.scope();
+    let epoch = liar.cluster.epoch().0;
     let is_newest = |entry: &Entry| matches!(entry, Entry::Decided { decree, .. } | Entry::Vote { decree, .. } if *decree >= liar.answered);
     let forged = match lie {
         Lie::Operation => entries
@@ -115,11 +116,13 @@ pub(super) fn forge(backup: &Path, lie: Lie, liar: &Liar<'_>) -> Outcome<Option<
             None
         }
     };
-    let (empty, decree) = (Batch::noop_at(Timestamp(1), &scope), liar.answered);
+    let empty = Batch::noop_at(Timestamp(1), &scope);
+    let decree = liar.answered;
     let value = empty.value().0.0;
     let added = match (lie, &forged) {
         (_, Some(batch)) => {
-            let (decree, value) = (liar.end + 1, batch.value().0.0);
+            let decree = liar.end + 1;
+            let value = batch.value().0.0;
             Some((Entry::Decided { decree, value }, batch.body().to_vec()))
         }
         (Lie::Vote, _) => {

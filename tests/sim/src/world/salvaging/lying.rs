@@ -16,11 +16,8 @@ use crate::world::World;
 
 impl World<'_> {
     /// Restores the backups of n − f correct acceptors, and then again with each lie in one backup.
-    ///
-    /// # Errors
-    /// If true backups are refused, or a lie succeeds.
-    #[doc(hidden)]
-    pub fn salvage_beside_a_liar(&mut self, seed: u64) -> Result<(), String> {
+    /// It fails if true backups are refused, or a lie succeeds.
+    pub(crate) fn salvage_beside_a_liar(&mut self, seed: u64) -> Result<(), String> {
         let mut random = Random::fork(seed, "lying backup");
         let cluster = self.configuration.clone();
         let sound = self.draw_sound_nodes(&mut random).unwrap_or_default();
@@ -108,7 +105,8 @@ impl World<'_> {
 
     fn judge_tail(&self, salvage: &Salvage, forged: Option<[u8; 32]>, folder: &Path) -> Outcome {
         if salvage.tail.end.decree < self.answered {
-            let (end, answered) = (salvage.tail.end.decree, self.answered);
+            let end = salvage.tail.end.decree;
+            let answered = self.answered;
             return Err(format!("it ends at decree {end}, but clients know of {answered}").into());
         }
         salvage.write(folder, &salvage.heritage(PROTOCOL_VERSION), drop)?;
