@@ -1,10 +1,10 @@
-//! A change begins only when the members reach its new nodes.
+//! A change begins only when the members reach its new nodes, and a late learner finds them.
 
 use std::fmt::Write;
 
 use crate::clients::administer;
 use crate::members::change;
-use crate::support::{Testnet, base_port, eventually};
+use crate::support::{SMALL, Testnet, base_port, eventually};
 
 /// The new nodes can dial, but listen at another port than the admin names, as behind a wrong NAT.
 #[test]
@@ -42,4 +42,29 @@ fn a_change_waits_for_new_nodes_that_nobody_reaches() {
         assert!(shown.starts_with("epoch 1: mode crash, 5 nodes"), "{shown}");
         assert_eq!(testnet.answer("get a"), "1\n");
     }
+}
+
+/// When node 2 returns, only node 0 and the new node can tell it that the state is safe.
+#[test]
+#[ignore = "in .ci/run"]
+fn a_late_learner_finds_the_state_at_a_new_node() {
+    let mut testnet = Testnet::running(4, SMALL);
+    assert_eq!(testnet.answer("put a 1"), "");
+    let (new, member) = testnet.newcomer();
+    testnet.kill(new);
+    let replace = format!("replace 3 {member} --yes --timeout 3s");
+    administer(&testnet, 0, &replace).refused("the change waits for its new nodes");
+    testnet.kill(2);
+    testnet.start(new, "");
+    eventually("node 3 leaves", || {
+        testnet.answer("incr n");
+        let has_left = testnet.log(3).contains("it is no member any more");
+        has_left.then_some(())
+    });
+    testnet.wait_equal(new);
+    testnet.kill(1);
+    testnet.start(2, "");
+    testnet.wait_log(2, "enters epoch 1 without its state");
+    testnet.wait_equal(2);
+    assert_eq!(testnet.answer("get a"), "1\n");
 }

@@ -106,11 +106,11 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
     let configuration = made.context("no cluster was made")?;
     for node in configuration.learners().iter() {
         let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
-        salvage.write(
-            &copy,
-            &heritage,
-            progress(format!("copying to node {node}")),
-        )?;
+        let told = progress(format!("copying to node {node}"));
+        salvage.write(&copy, &heritage, told).with_context(|| {
+            let folder = args.cluster.dir.display();
+            format!("the cluster in {folder} is incomplete, so delete it before you try again")
+        })?;
     }
     print_notice!("This is a new cluster. Its nodes and admins have new keys.");
     let needed = salvage.cluster().configuration.admins().needed;
@@ -222,13 +222,21 @@ impl RestoreFlags {
         if let voted @ 1.. = tail.voted() {
             print_notice!("Votes have settled {voted} of its decrees.");
         }
-        for Unconfirmed { decrees, backups } in &tail.unconfirmed {
+        for Unconfirmed {
+            decrees,
+            backups,
+            doubt,
+        } in &tail.unconfirmed
+        {
             let first = decrees.start;
             let last = decrees.end - 1;
             print_notice!(
                 "Decrees {first} to {last} rest on the word of {} alone.",
                 names(backups)
             );
+            if let Some(doubt) = doubt {
+                print_notice!("THEY MAY BE FORGED: in each of them, {doubt}.");
+            }
         }
         if witnesses < needed {
             print_notice!(

@@ -38,7 +38,7 @@ use twostep_net::{Address, Transport, WakeUp};
 pub use self::announcement::{Announcement, SignedAnnouncement};
 pub use self::pages::News;
 pub use self::reachability::Reachability;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, Successor};
 use crate::platform;
 use crate::timing::round_trip::RetryTime;
 use crate::types::{NodeId, Time};
@@ -64,6 +64,8 @@ pub(crate) struct Discovery {
     me: Option<NodeId>,
     /// Who showed the last births. All nodes of an epoch in between may be gone.
     last_birth_source: Option<Address>,
+    /// Where the members of the next epoch are, and the number of the announcement that says so.
+    successors: BTreeMap<NodeId, (u64, Address)>,
     asked: Vec<Address>,
     answers: (Sender<Answer>, Receiver<Answer>),
     /// When to ask next. None while nobody is missing.
@@ -88,6 +90,7 @@ impl Discovery {
             announcements: BTreeMap::new(),
             me,
             last_birth_source: None,
+            successors: BTreeMap::new(),
             asked: Vec::new(),
             answers: channel(),
             due: None,
@@ -100,6 +103,7 @@ impl Discovery {
     pub fn enter(&mut self, configuration: &Arc<Configuration>, named: Vec<(NodeId, Address)>) {
         (self.configuration, self.named) = (Arc::clone(configuration), named);
         self.announcements.clear();
+        self.successors.clear();
         (self.due, self.pause) = (None, PAUSE_MIN);
     }
 
@@ -148,6 +152,7 @@ impl Discovery {
             let addresses: Vec<Address> = others
                 .map(|(_, address)| address)
                 .chain(self.last_birth_source.clone())
+                .chain(self.successors.values().map(|(_, address)| address.clone()))
                 .collect();
             addresses
                 .into_iter()
@@ -180,6 +185,7 @@ impl Discovery {
                     if !news.births.is_empty() {
                         self.last_birth_source = Some(address);
                     }
+                    self.note_successors(&news);
                     return Some(news);
                 }
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
@@ -196,6 +202,25 @@ impl Discovery {
             }
         }
         None
+    }
+
+    /// A late learner stays in its epoch until f′+1 learners of the next one hold the state. New nodes may be among them.
+    fn note_successors(&mut self, news: &News) {
+        let [birth] = &news.births[..] else {
+            return;
+        };
+        let Ok(next) = Successor::parse(&birth.successor) else {
+            return;
+        };
+        for (node, named) in (0..).map(NodeId).zip(&next.addresses) {
+            let moved = news.announcement(node);
+            let moved = moved.and_then(|it| Some((it.number, it.moved_to()?)));
+            let found = moved.or_else(|| Some((0, named.parse().ok()?)));
+            let known = self.successors.get(&node);
+            if let Some(found) = found.filter(|new| known.is_none_or(|old| old.0 < new.0)) {
+                self.successors.insert(node, found);
+            }
+        }
     }
 
     fn ask(&mut self, address: Address, now: Time) {

@@ -56,7 +56,6 @@ fn node(me: u8) -> Node {
             Message::Submit { bundle, .. } => bundle.len(),
             _ => 0,
         };
-        // The probes of a proposer have other lengths.
         if (OPERATION.len()..OPERATION.len() + 1000).contains(&bytes) {
             sent.push((to, Sent::Large));
         }

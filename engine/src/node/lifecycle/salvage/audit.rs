@@ -13,7 +13,7 @@ use twostep_crypto::{PublicIdentity, Signed};
 use super::hearing::names;
 use super::settlement::{Choices, Evidence, Pick, Settlement, Unconfirmed};
 use super::source::Source;
-use crate::configuration::{Configuration, Origin};
+use crate::configuration::{Admission, Configuration, Origin};
 use crate::message::batch::{Authenticator, Batch, BundleClaim, BundleView};
 use crate::node::setup::file::FileError;
 use crate::platform;
@@ -115,20 +115,28 @@ fn compare_orders(evidence: &mut Evidence<'_>, tail: &mut Settlement) -> Result<
             backups.push(source.folder.clone());
         }
         if backups.len() <= evidence.newest_epoch().f() {
-            note_unconfirmed(&mut tail.unconfirmed, decree, backups);
+            note_unconfirmed(&mut tail.unconfirmed, decree, backups, None);
         }
     }
     Ok(())
 }
 
-fn note_unconfirmed(all: &mut Vec<Unconfirmed>, decree: u64, backups: Vec<PathBuf>) {
+fn note_unconfirmed(
+    all: &mut Vec<Unconfirmed>,
+    decree: u64,
+    backups: Vec<PathBuf>,
+    doubt: Option<&'static str>,
+) {
     match all.last_mut() {
-        Some(last) if last.decrees.end == decree && last.backups == backups => {
+        Some(last)
+            if last.decrees.end == decree && last.backups == backups && last.doubt == doubt =>
+        {
             last.decrees.end += 1;
         }
         _ => all.push(Unconfirmed {
             decrees: decree..decree + 1,
             backups,
+            doubt,
         }),
     }
 }
@@ -155,33 +163,32 @@ impl Audit<'_, '_> {
             self.confirmed = Some((decree, pick));
             return Ok(true);
         }
-        if !self.choices.trusts_votes {
-            let batch = self.evidence.batch(decree, pick)?;
-            let signatures = signatures(&batch, &epoch);
-            let is_unsigned = signatures == Signatures::Missing && self.has_quorum;
-            if is_unsigned && pick.is_vote && candidates.is_empty() {
-                return Ok(false);
-            }
-            let doubt = if signatures == Signatures::Bad {
-                Some(
-                    "a request in it has a wrong signature, from that node or from one that sent it the decree",
-                )
-            } else if is_unsigned {
-                Some("its requests have no signatures that a restore could check")
-            } else if self.has_quorum && batch.time() > self.latest_time(&epoch)? {
-                Some("its time is later than this machine's clock")
-            } else {
-                None
-            };
-            if let Some(doubt) = doubt {
-                let names = names(&backups);
-                return Err(io::Error::other(format!(
-                    "decree {decree} rests on the word of {names}, and {doubt}. Restore without that backup, or add \
-                     --trust-votes if you trust its node"
-                )));
-            }
+        let batch = self.evidence.batch(decree, pick)?;
+        let signatures = signatures(&batch, &epoch);
+        let is_unsigned = signatures == Signatures::Missing && self.has_quorum;
+        let is_trusted = self.choices.trusts_votes;
+        if is_unsigned && pick.is_vote && candidates.is_empty() && !is_trusted {
+            return Ok(false);
         }
-        note_unconfirmed(few, decree, backups);
+        let doubt = if signatures == Signatures::Bad {
+            Some(
+                "a request has a wrong signature, from that node or from one that sent it the decree",
+            )
+        } else if is_unsigned {
+            Some("a request has no signature that a restore could check")
+        } else if self.has_quorum && batch.time() > self.latest_time(&epoch)? {
+            Some("the time is later than this machine's clock")
+        } else {
+            None
+        };
+        if let Some(doubt) = doubt.filter(|_| !is_trusted) {
+            let names = names(&backups);
+            return Err(io::Error::other(format!(
+                "decree {decree} rests on the word of {names}, and {doubt}. Restore without that backup, or add \
+                 --trust-votes if you trust its node"
+            )));
+        }
+        note_unconfirmed(few, decree, backups, doubt);
         Ok(true)
     }
 
@@ -218,6 +225,7 @@ fn signature(bundle: &BundleView<'_>, epoch: &Configuration) -> Signatures {
             // Only the state knows the keys of a client that admins have added.
             None => return Signatures::Missing,
         },
+        _ if epoch.admission() == Admission::Signed => return Signatures::Bad,
         Authenticator::None | Authenticator::Mac(_) => return Signatures::Missing,
     };
     let signed = Signed {

@@ -46,6 +46,8 @@ pub struct Dispute {
 pub struct Unconfirmed {
     pub decrees: Range<u64>,
     pub backups: Vec<PathBuf>,
+    /// What would have stopped the restore without `--trust-votes`.
+    pub doubt: Option<&'static str>,
 }
 
 /// The decrees that follow one snapshot.

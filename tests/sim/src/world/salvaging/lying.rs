@@ -80,6 +80,12 @@ impl World<'_> {
                     let judged = self.judge_tail(&salvage, forged, &folder);
                     judged.map(|()| "lying backup outvoted")
                 }
+                Err(why)
+                    if why.contains("wrong signature")
+                        && is_trusted_silently(&backups, liar.end) =>
+                {
+                    Err("--trust-votes takes a wrong signature without a warning".into())
+                }
                 Err(why) if why.contains(&*false_one.to_string_lossy()) => Ok("lying backup named"),
                 Err(why) if self.excuses(&why, correct) => continue,
                 Err(why) => {
@@ -145,4 +151,19 @@ fn settle(backups: &[PathBuf]) -> Result<Salvage, String> {
     } else {
         Ok(salvage)
     }
+}
+
+/// Whether `--trust-votes` restores more than the true backups have, and doubts nothing.
+fn is_trusted_silently(backups: &[PathBuf], true_end: u64) -> bool {
+    let sources = backups
+        .iter()
+        .flat_map(|backup| Source::check(backup, drop));
+    let choices = Choices {
+        trusts_votes: true,
+        ..Choices::default()
+    };
+    Salvage::settle(sources.collect(), &choices).is_ok_and(|salvage| {
+        let tail = salvage.tail;
+        tail.end.decree.0 > true_end && tail.unconfirmed.iter().all(|it| it.doubt.is_none())
+    })
 }
