@@ -291,7 +291,7 @@ impl Repair<'_> {
             let next = self.fetcher.next();
             let offered = match self.is_patient {
                 true if missed >= MISSED_MAX => self.first_offered(next, agreed.end(), withholding),
-                false if !self.withholding.is_empty() => {
+                false if missed > 0 || !self.withholding.is_empty() => {
                     self.first_offered(next, agreed.end(), self.withholding)
                 }
                 _ => next,

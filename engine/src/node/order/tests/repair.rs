@@ -78,3 +78,35 @@ fn a_silent_liar_does_not_hold_up_what_correct_learners_can_send() {
     scene.run(2 * SECOND, &[&learner, &correct[0], &correct[1]], jobs);
     assert_eq!(scene.missing_at(&learner), [10, 11, 12]);
 }
+
+/// The other learners delete most of a span after they have sent its summaries.
+#[test]
+fn a_repair_does_not_ask_for_each_decree_that_has_expired() {
+    let scene = Scene::new(300, SMALL);
+    let peers = [1, 2, 3].map(|node| scene.holding_from(node, 1));
+    let learner = scene.holding_from(0, 300);
+    let upkeep = &learner.upkeep;
+    upkeep.shelf.lock().lower_floor(1);
+    learner.hear(&peers.each_ref());
+
+    let retention = Mutex::new(Retention::new(&upkeep.order, &scene.options));
+    let mut jobs = pin!(repair::run(upkeep, &retention));
+    scene.run(
+        TURN,
+        &[&learner, &peers[0], &peers[1], &peers[2]],
+        jobs.as_mut(),
+    );
+    drop(peers);
+    let peers = [1, 2, 3].map(|node| {
+        std::fs::remove_dir_all(scene.folder(node)).unwrap();
+        scene.holding_from(node, 290)
+    });
+    learner.hear(&peers.each_ref());
+    let messages = scene.run(
+        2 * SECOND,
+        &[&learner, &peers[0], &peers[1], &peers[2]],
+        jobs,
+    );
+    assert_eq!(scene.missing_at(&learner), Vec::from_iter(1..290));
+    assert!(messages < 100, "{messages} messages");
+}
