@@ -60,6 +60,8 @@ mod standstill;
 mod states;
 mod steadiness;
 mod traffic;
+#[cfg(test)]
+mod unsynced_names;
 pub(crate) mod waste;
 mod watch;
 mod watching;

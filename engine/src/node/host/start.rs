@@ -113,6 +113,7 @@ impl Start {
         let expected = Expected::asking(&config, ask_cluster)?;
         kind.map_or(Ok(()), |kind| expected.check(kind))?;
         durable::await_earlier_writes(&config.epochs.newest());
+        durable::sync_earlier_names(&config.folder, &config.epochs.newest());
         if !config.epochs.is_first() {
             folder::unmark_never_ran(&config.folder)?;
             destroy_old_keys(config.identity_path.as_deref(), &config.identity);
