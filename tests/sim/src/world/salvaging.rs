@@ -143,6 +143,13 @@ impl World<'_> {
         Some(nodes)
     }
 
+    /// The machine that restores has the latest time of these nodes.
+    fn set_clock_of(&self, site: &Computer, nodes: &[NodeId]) {
+        let clocks = nodes.iter().map(|node| self.wall_clock(*node).0);
+        site.clock_ahead
+            .set(clocks.max().expect("a restore has backups"));
+    }
+
     /// Makes their backups on the disk of `site`.
     fn back_up_all(&self, survivors: &[NodeId], site: &Computer) -> Outcome<Vec<PathBuf>> {
         let backups = Vec::from_iter(
@@ -162,6 +169,7 @@ impl World<'_> {
 
     fn salvage(&mut self, survivors: &[NodeId], mut random: Random) -> Outcome {
         let site = Computer::new(SimFileSystem::new(Random::new(random.word())), random);
+        self.set_clock_of(&site, survivors);
         let _entered = site.enter();
         let backups = self.back_up_all(survivors, &site)?;
         site.disk.crash(DiskFate::TailLost);
@@ -211,12 +219,7 @@ impl World<'_> {
                 {
                     return Ok(None);
                 }
-                // The manual's advice after a lying client or learner has spoilt a signature.
-                Err(why)
-                    if why.to_string().contains("wrong signature")
-                        && !choices.trusts_votes
-                        && self.has_any_liar() =>
-                {
+                Err(why) if !choices.trusts_votes && self.may_trust(&why.to_string()) => {
                     choices.trusts_votes = true;
                     continue;
                 }
@@ -250,8 +253,11 @@ impl World<'_> {
         }
     }
 
-    fn has_any_liar(&self) -> bool {
-        self.had_liars() || !self.scenario.byzantine_clients.is_empty()
+    /// The manual's advice after a liar has spoilt a signature, or the clocks have gone back since a vote.
+    fn may_trust(&self, why: &str) -> bool {
+        let has_liar = self.had_liars() || !self.scenario.byzantine_clients.is_empty();
+        why.contains("wrong signature") && has_liar
+            || why.contains("clock") && self.scenario.sets_clocks()
     }
 
     /// Makes the folder of one learner. The file of its cluster lists no client.

@@ -32,9 +32,7 @@ impl World<'_> {
         }
         let disk = SimFileSystem::new(Random::new(random.word()));
         let site = Computer::new(disk, random);
-        let clocks = nodes.iter().map(|node| self.wall_clock(*node).0);
-        site.clock_ahead
-            .set(clocks.max().expect("a quorum has nodes"));
+        self.set_clock_of(&site, &nodes);
         let _entered = site.enter();
         self.restore_truth_and_lies(&nodes, &site)
             .map_err(|why| format!("the salvage of {nodes:?}: {why}"))
