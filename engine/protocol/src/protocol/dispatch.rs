@@ -356,6 +356,8 @@ impl SubProtocols {
     ) -> Result<(), Refusal> {
         let regency = proposal.vote.regency;
         self.enter_if_trusted(from, regency, turn);
+        self.ordering
+            .note_proposed(from, proposal.vote, proposal.body.len(), turn.member);
         self.transfer
             .on_propose(from, &proposal, &self.ordering, turn);
         let taken = self

@@ -145,6 +145,7 @@ impl SubProtocols {
             return Err(Refusal::NotLeader);
         }
         self.enter_if_trusted(from, vote.regency, turn);
+        self.ordering.note_proposed(from, vote, shard.len(), member);
         if vote.regency > self.ordering.regency {
             // The answer brings this node to the new regency, and then the leader repeats it.
             self.ordering.answer_with_status(from, turn);

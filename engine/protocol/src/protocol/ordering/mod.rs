@@ -134,6 +134,8 @@ pub(crate) struct Ordering {
     pub adjacent: NodeSet,
     /// Whoever judges the leader takes them.
     pub learned_bytes: LearnedBytes,
+    /// The largest body or shard that the leader has sent since then.
+    pub proposed_bytes: usize,
     /// Those of the proposal that is being checked. The memory is reused.
     bundle_digests: Vec<Digest>,
     pub acks: Acks,
@@ -182,6 +184,7 @@ impl Ordering {
             is_near: false,
             adjacent: NodeSet::EMPTY,
             learned_bytes: LearnedBytes::default(),
+            proposed_bytes: 0,
             bundle_digests: Vec::new(),
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),

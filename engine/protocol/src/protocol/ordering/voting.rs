@@ -34,6 +34,14 @@ struct Cost {
 }
 
 impl Ordering {
+    /// A body or a shard has arrived. If it is the leader's, it shows how long such bytes take.
+    pub fn note_proposed(&mut self, from: NodeId, vote: Vote, bytes: usize, member: &Member) {
+        let is_present = vote.regency == self.regency && vote.decree > self.learned();
+        if is_present && member.configuration.leader(vote.regency) == from {
+            self.proposed_bytes = self.proposed_bytes.max(bytes);
+        }
+    }
+
     /// A leader proposes. The acceptor judges the vote before it looks at the body.
     pub fn on_propose(
         &mut self,

@@ -247,6 +247,7 @@ impl RegencyChange {
         let judge = &mut suspicion.turn_around;
         let learned = std::mem::take(&mut ordering.learned_bytes);
         judge.on_learned(learned, suspicion.waiting.oldest_told(), turn);
+        judge.on_proposed(std::mem::take(&mut ordering.proposed_bytes) as u64, now);
         let allowance = judge.allowance(step, turn);
         // Only a T0 far below the default is shorter than the pace of empty decrees.
         let for_fill = fill_time.saturating_sub(member.t0());
@@ -415,6 +416,38 @@ mod tests {
         let second = vec![Refusal::SecondValue];
         assert_eq!(propose(&other), (vec![Regency(1)], second.clone()));
         assert_eq!(propose(&other), (vec![], second));
+    }
+
+    /// The leader abstains, so the timer runs from the start.
+    #[test]
+    fn a_large_proposal_that_arrives_late_buys_time_for_its_votes() {
+        static OPERATION: [u8; 60_000] = [0; 60_000];
+        let suspects = |bytes: usize, tenths: u32| {
+            let mut node = node();
+            let replica = &node.replica;
+            let mut status = (replica.protocols.ordering).status(&replica.member, Time(0), false);
+            status.abstaining = true;
+            node.receive(0, Message::Status(status));
+            node.step(Input::Tick);
+            let mut large = request(1);
+            large.operation = &OPERATION[..bytes];
+            let id = client().public().client_id();
+            let bundle = bundle(&scope(), id, [large], |writer| {
+                writer.finish_signed(&scope(), client().signing());
+            });
+            let body = batch(&scope(), &[bundle]);
+            for tenth in 0..tenths {
+                if tenth == 8 {
+                    propose(&mut node, body.value(), body.body());
+                }
+                node.now = node.now + node.replica.member.t0() / 10;
+                node.step(Input::Tick);
+            }
+            !node.take_notes().0.is_empty()
+        };
+        assert!(suspects(100, 20));
+        assert!(!suspects(OPERATION.len(), 20));
+        assert!(suspects(OPERATION.len(), 50));
     }
 
     #[test]

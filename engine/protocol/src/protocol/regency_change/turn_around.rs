@@ -122,6 +122,15 @@ impl TurnAround {
         }
     }
 
+    /// A body or shard of the leader has arrived. The votes for it may still queue behind its other copies.
+    pub fn on_proposed(&mut self, bytes: u64, now: Time) {
+        if let Some(since) = self.waiting_since.filter(|_| bytes >= BUSY_BYTES) {
+            let (_, [newer, _]) = &mut self.sending;
+            newer.bytes = newer.bytes.max(bytes);
+            newer.waited = newer.waited.max(now.since(since));
+        }
+    }
+
     pub fn set_waiting(&mut self, now: Time, is_waiting: bool) {
         self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(now));
     }
