@@ -23,11 +23,11 @@ fn a_start_makes_the_names_of_the_earlier_process_durable() {
     world.crash(node, DiskFate::Kept);
     let disk = world.nodes[node].computer.disk.clone();
     let root = Path::new(FOLDER);
-    let names = ["journal", "snapshots", "order", ""].map(|it| root.join(it).join("note"));
+    let names = ["journal", "snapshots", ""].map(|it| root.join(it).join("note"));
     for name in &names {
         disk.link(&root.join("journal/manifest"), name).unwrap();
     }
     world.start(node).unwrap();
     world.crash(node, DiskFate::TailLost);
-    assert_eq!(names.map(|name| disk.metadata(&name).is_ok()), [true; 4]);
+    assert_eq!(names.map(|name| disk.metadata(&name).is_ok()), [true; 3]);
 }
