@@ -173,6 +173,9 @@ impl Contents {
         if self.parts.insert(first, None).is_some() {
             self.invalidate_readers();
         }
+        if first < self.end {
+            self.forget_size_below(first);
+        }
         self.open = Some(OpenPart::new(first));
         self.set_end(first);
     }
@@ -202,7 +205,15 @@ impl Contents {
     pub fn rewind(&mut self, end: u64) {
         self.close_part();
         self.invalidate_readers();
+        self.forget_size_below(end);
         self.set_end(end);
+    }
+
+    /// The part below `end` may have lost decrees. If they counted twice, the retention would delete too much.
+    fn forget_size_below(&mut self, end: u64) {
+        if let Some((_, bytes)) = self.parts.range_mut(..end).next_back() {
+            *bytes = None;
+        }
     }
 
     fn set_end(&mut self, end: u64) {
@@ -231,6 +242,7 @@ impl Contents {
     /// A repair, the scrub or a backup adds a complete part.
     pub fn add_part(&mut self, decrees: Range<u64>, bytes: Option<u64>) {
         self.parts.insert(decrees.start, bytes);
+        self.forget_size_below(decrees.start);
         self.invalidate_readers();
         self.fill_gap(decrees);
     }

@@ -198,3 +198,22 @@ fn each_broken_invariant_is_noticed() {
         assert!(catch_unwind(|| contents.check()).is_err(), "{contents:?}");
     }
 }
+
+#[test]
+fn a_part_that_loses_decrees_forgets_its_size() {
+    let cuts: [fn(&mut Contents); 3] = [
+        |contents| contents.rewind(6),
+        |contents| contents.begin_part(6),
+        |contents| contents.add_part(6..10, Some(40)),
+    ];
+    for cut in cuts {
+        let mut contents = Contents::new(BTreeSet::from([1]), 1..10, &[]);
+        contents.set_bytes(1, Some(90));
+        cut(&mut contents);
+        assert_eq!(contents.parts()[&1], None);
+    }
+    let mut contents = Contents::new(BTreeSet::from([1]), 1..10, &[]);
+    contents.set_bytes(1, Some(90));
+    contents.begin_part(10);
+    assert_eq!(contents.parts()[&1], Some(90));
+}
