@@ -24,6 +24,8 @@ use crate::types::{NodeId, NodeSet, Time};
 
 /// How often the node looks at notes, at answers, and at who is missing.
 const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A node that is still behind after this time tells its operator. No timer of an epoch lasts as long.
+const BEHIND_MAX: Duration = Duration::from_secs(40);
 
 pub(crate) struct NodeDiscovery {
     discovery: Discovery,
@@ -37,6 +39,8 @@ pub(crate) struct NodeDiscovery {
     holds_snapshot: bool,
     /// The learners of the next epoch that say the same.
     later_holders: NodeSet,
+    /// Since when other nodes show a later epoch, or since the last warning of that.
+    behind_since: Option<Time>,
     poll_at: Time,
     prober: Prober,
 }
@@ -98,6 +102,7 @@ impl NodeDiscovery {
             uninformed: NodeSet::default(),
             holds_snapshot: false,
             later_holders: NodeSet::EMPTY,
+            behind_since: None,
             poll_at: Time(0),
         };
         made.enter(present, births, identity);
@@ -115,6 +120,7 @@ impl NodeDiscovery {
         self.identity = Arc::clone(identity);
         self.holds_snapshot = false;
         self.later_holders = NodeSet::EMPTY;
+        self.behind_since = None;
         if self.own.address.is_some() {
             self.uninformed = present.configuration.nodes();
             self.uninformed.remove(self.own.node);
@@ -155,10 +161,23 @@ impl NodeDiscovery {
                 None => heard.extend(news.announcements),
             }
         }
+        if !found.ahead.is_empty() {
+            self.warn_if_long_behind(now);
+        }
         if !heard.is_empty() {
             found.addresses = self.on_announcements(heard);
         }
         Some(found)
+    }
+
+    fn warn_if_long_behind(&mut self, now: Time) {
+        if now.since(*self.behind_since.get_or_insert(now)) >= BEHIND_MAX {
+            self.behind_since = Some(now);
+            tracing::warn!(
+                "other nodes have begun the next epoch, and this one waits until the state is safe there; keep the old and the \
+                 new nodes running, and see \"A node stays in the old epoch\" in docs/membership.md"
+            );
+        }
     }
 
     fn shows_safe_state(&mut self, news: &News) -> bool {
