@@ -204,6 +204,8 @@ const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingL
 /// Liars know the requests of a client that helps them by these first bytes.
 pub(crate) const ACCOMPLICE: &[u8] = b"\xffaccomplice";
 pub(crate) const SEEMS_BUSY: &str = "busy-hoarder";
+/// It holds calls only as long as the bytes of its accomplice explain.
+pub(crate) const STAYS_BUSY: &str = "heir";
 
 /// Only tests play these.
 const DIRECTED: &[Entry] = &[
@@ -211,7 +213,7 @@ const DIRECTED: &[Entry] = &[
     entry("learner-delayer", proposer, make::<LearnerDelayer>),
     entry("probe-jammer", proposer, make::<ProbeJammer>),
     entry("burst-faker", proposer, make::<BurstFaker>),
-    entry("heir", proposer, make::<Heir>),
+    entry(STAYS_BUSY, proposer, make::<Heir>),
     entry("launderer", proposer, make::<Launderer>),
     entry("throttler", proposer, make::<Throttler>),
     entry("replaying-censor", proposer, make::<ReplayingCensor>),

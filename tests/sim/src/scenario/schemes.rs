@@ -5,8 +5,8 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
 use super::{ClientLoad, Fault, FaultKind, OPERATIONS_MIN, Scenario, corrupt_some, is_restart};
-use crate::byzantine::SEEMS_BUSY;
 use crate::byzantine::clients::{BAD_SIGNATURE, ByzantineClient};
+use crate::byzantine::{SEEMS_BUSY, STAYS_BUSY};
 use crate::random::Random;
 use crate::topology::{Topology, node_id};
 
@@ -167,7 +167,7 @@ impl Scenario {
         let mut strategy = *random.pick(&["call-holder", "call-hoarder"]);
         if random.chance(500) {
             // As on a LAN, a call takes a small part of T0. Otherwise the liar would often lose its lead by chance.
-            strategy = SEEMS_BUSY;
+            strategy = *random.pick(&[SEEMS_BUSY, STAYS_BUSY]);
             self.links.delay_min_ns /= 16;
             self.links.delay_max_ns /= 16;
             self.syncs.delay_max_ns /= 16;

@@ -7,7 +7,7 @@ use twostep_engine::quorum::FaultModel;
 
 use super::World;
 use super::rogue::Rogue;
-use crate::byzantine::SEEMS_BUSY;
+use crate::byzantine::{SEEMS_BUSY, STAYS_BUSY};
 use crate::checkers::Violation;
 
 /// The lone calls that one client makes. A liar needs a few to show what it does.
@@ -18,8 +18,8 @@ const ACCOMPLICE_BYTES: usize = 1 << 10;
 const BURST_BYTES: usize = 6 << 10;
 /// For how many T0 nodes remember that bodies were slow (`docs/limits.md`).
 const REMEMBERED_T0: u32 = 256;
-/// How long a burst may last.
-const BURST_INTERVALS: u32 = 96;
+/// The span within which the manual lets a leader be late only twelve times.
+const JUDGED_INTERVALS: u32 = 512;
 
 impl World<'_> {
     /// The world is healed and at rest. Returns what took too long, if anything did.
@@ -31,6 +31,12 @@ impl World<'_> {
             && self.byzantine.contains(self.leader());
         if is_judged {
             self.run(self.scenario.t0_max() * REMEMBERED_T0, |_| false)?;
+        }
+        if is_judged
+            && matches!(&self.scenario.byzantine_nodes[..], [liar] if liar.strategies == [STAYS_BUSY])
+            && let Some(rogue) = Rogue::open(self)?
+        {
+            return self.find_lasting_excuse(rogue);
         }
         let mut liars = self.scenario.byzantine_nodes.iter();
         let has_accomplice = is_judged && liars.any(|liar| liar.strategies.contains(&SEEMS_BUSY));
@@ -70,38 +76,35 @@ impl World<'_> {
             }
             self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
         }
-        match accomplice {
-            Some(rogue) if self.byzantine.contains(self.leader()) => {
-                self.find_lasting_excuse(rogue)
-            }
-            _ => Ok(None),
-        }
+        Ok(None)
     }
 
-    /// The accomplice sends so much that it looks like a burst. The manual gives such a leader 48 s.
+    /// The accomplice sends so much that it looks like a burst. That must not excuse the leader for long.
     fn find_lasting_excuse(&mut self, mut accomplice: Rogue) -> Result<Option<String>, Violation> {
         let t0 = self.scenario.tuning.t0;
         let regency = self.regencies.last().copied();
         let is_replaced = |world: &World<'_>| world.regencies.last().copied() != regency;
         let load = (BURST_BYTES, t0 / 8);
-        let until = self.now + t0 * BURST_INTERVALS * 2;
+        let until = self.now + t0 * JUDGED_INTERVALS;
+        let mut calls = 0;
         let mut slow = 0;
         self.reached.note("leader with a busy accomplice");
         while self.now < until && !is_replaced(self) {
+            accomplice.keep_busy(self, load, t0, |_| false)?;
             let committed = self.committed;
             let asked = self.now;
             self.ask(0, 1);
             accomplice.keep_busy(self, load, self.rest_bound(), |world| {
                 world.committed > committed
             })?;
-            slow += u32::from(
-                self.now.since(asked) > self.scenario.clients.retry * 3 + self.turn_around_bound(),
-            );
+            calls += 1;
+            slow += u32::from(self.now.since(asked) > t0 * 3);
         }
         let leader = self.leader().0;
-        let what =
-            format!("n{leader} has held {slow} calls beside a busy accomplice, and still leads");
-        Ok((slow > CALLS && !is_replaced(self)).then_some(what))
+        let what = format!(
+            "n{leader} has held {slow} of {calls} calls beside a busy accomplice, and still leads"
+        );
+        Ok((slow * 2 > calls && !is_replaced(self)).then_some(what))
     }
 
     /// A liar's replays, or its accomplice, can use up small allowances of client 0. The leader then gets
