@@ -168,6 +168,10 @@ impl Scenario {
         if random.chance(500) {
             // As on a LAN, a call takes a small part of T0. Otherwise the liar would often lose its lead by chance.
             strategy = *random.pick(&[SEEMS_BUSY, STAYS_BUSY]);
+            if strategy == STAYS_BUSY {
+                // The manual's bound assumes the default ratio. A client's pauses between hurried calls follow its time-out.
+                self.clients.retry = self.tuning.t0 * 2 / 5;
+            }
             self.links.delay_min_ns /= 16;
             self.links.delay_max_ns /= 16;
             self.syncs.delay_max_ns /= 16;
