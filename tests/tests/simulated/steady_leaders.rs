@@ -130,7 +130,7 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
     let open = scenario.clients.count * scenario.clients.sessions * scenario.clients.pipeline;
     let mut world = World::new(scenario, 1, &Honest, false);
     let mut changes = 0;
-    let mut early = 0;
+    let mut last_change = 0;
     // In mode `crash` each proposer that suspects enters a regency of its own, and only the highest leads.
     for step in 0..60_000 {
         let before = world.regency_changes();
@@ -141,13 +141,20 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
         } else {
             new
         };
-        early = if step < 40_000 { changes } else { early };
+        last_change = if new > 0 { step } else { last_change };
     }
     let calls = world.committed;
     let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();
     println!("{model}: {calls} calls of {mean:?} each, {changes} changes");
     // The first leaders have measured nothing yet. Then f+1 others must show that they are no better.
-    assert!(changes <= 8 && changes == early && mean > slower_than);
+    assert!(changes <= 8 && mean > slower_than);
+    // If waits are seldom long, each of these leaders needs minutes for its twelve late periods. The last one stays.
+    let before = world.regency_changes();
+    pass(
+        &mut world,
+        (SECOND * 200).saturating_sub(MS * 10 * (60_000 - last_change)),
+    );
+    assert_eq!(world.regency_changes(), before);
 }
 
 #[test]
