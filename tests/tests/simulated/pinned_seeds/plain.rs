@@ -88,7 +88,7 @@ fn a_learner_is_offered_the_snapshot_that_it_already_fetches() {
 fn a_learner_signs_the_checkpoint_of_the_snapshot_that_it_installs() {
     is_clean_and_marks(
         &changing_cluster(),
-        7_204_000,
+        7_204_044,
         "checkpoint of an installed snapshot signed",
     );
 }
