@@ -109,6 +109,8 @@ pub struct CertificateVerifier<S> {
     quorum: usize,
     /// Learners make statements only at multiples of this number.
     every: u64,
+    /// They also make one at this decree.
+    pub(crate) extra: Option<Decree>,
     learners: BTreeMap<NodeId, VerifyingKey>,
     checked: Checked,
     /// The newest valid statements of each learner, since different certificates hold the same
@@ -127,6 +129,7 @@ impl<S: Statement> CertificateVerifier<S> {
             signed: configuration.model() != FaultModel::Crash,
             quorum,
             every,
+            extra: None,
             learners: configuration.learners().iter().map(key).collect(),
             checked: Checked::default(),
             remembered: RefCell::default(),
@@ -150,6 +153,7 @@ impl<S: Statement> CertificateVerifier<S> {
     pub fn check_origin(&self, statement: &S) -> Result<(), Refusal> {
         let decree = statement.decree();
         let due = decree != Decree::NONE && decree.0.is_multiple_of(self.every);
+        let due = due || self.extra == Some(decree);
         if !due || !self.learners.contains_key(&statement.learner()) {
             return Err(S::REFUSAL);
         }
@@ -313,15 +317,21 @@ impl<S: Statement> CertificateCollector<S> {
 
     /// Drops the oldest statement of a learner that has more than `statements_max`.
     pub fn bound(&mut self, learner: NodeId, statements_max: usize) {
-        let of_learner =
-            |round: &Round<S>| round.statements.iter().any(|one| one.learner() == learner);
-        if self
-            .rounds
-            .values()
-            .filter(|round| of_learner(round))
-            .count()
-            > statements_max
-            && let Some(oldest) = self.rounds.values_mut().find(|round| of_learner(round))
+        self.bound_except(learner, statements_max, |_| false);
+    }
+
+    /// The same, but the statements about a decree that `is_kept` stay, and do not count.
+    pub(crate) fn bound_except(
+        &mut self,
+        learner: NodeId,
+        statements_max: usize,
+        is_kept: impl Fn(Decree) -> bool,
+    ) {
+        let mut counted = self.rounds.iter_mut().filter(|(decree, round)| {
+            !is_kept(**decree) && round.statements.iter().any(|one| one.learner() == learner)
+        });
+        if let Some((_, oldest)) = counted.next()
+            && counted.count() >= statements_max
         {
             oldest.remove(learner);
         }

@@ -40,7 +40,8 @@ pub enum Input<'a> {
     Link(Party),
     /// All records up to this one are durable.
     Stored(RecordSeq),
-    /// The host executed a delivered decree. It executes them in order, each once per run.
+    /// The host executed a delivered decree. It executes them in order, each once per run. It may also
+    /// name the last decree of the epoch before, if it makes a snapshot of that state in this epoch.
     Executed {
         decree: Decree,
         /// The replies to its requests, [sealed](Replies::seal).

@@ -417,6 +417,13 @@ impl SubProtocols {
             // The decree was delivered before the divergence was known. Its results are wrong.
             return;
         }
+        let configuration = &turn.member.configuration;
+        if imaged && decree == configuration.base() {
+            return self
+                .transfer
+                .snapshots
+                .on_base_imaged(results, configuration);
+        }
         self.regency_change.on_replies(replies);
         self.forwarding.on_executed(replies);
         if let Some((client, _)) = replies.groups().next()

@@ -107,7 +107,15 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
 
 /// Whether this learner holds a certified snapshot of its epoch.
 pub fn holds_snapshot(replica: &Replica) -> bool {
-    replica.protocols.transfer.snapshots.held() > replica.member.configuration.base()
+    replica.protocols.transfer.snapshots.held() > Decree::NONE
+}
+
+/// Whether the epoch ends while a learner that stays may wait in it for a certified state.
+pub fn leaves_late_learner(replica: &Replica) -> bool {
+    let protocols = &replica.protocols;
+    protocols
+        .succession
+        .has_late_learner(&protocols.ordering, &replica.member)
 }
 
 /// How many decrees this learner has yet to execute, if that number keeps growing.

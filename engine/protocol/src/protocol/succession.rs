@@ -16,7 +16,8 @@
 //! that f+1 correct learners have it, but some of them may leave. So until the state is *safe* in the next epoch, a learner that leaves
 //! goes on serving this one, and a late learner goes on catching up. Learners with the state need not wait for that. The state is
 //! safe once 2f+1 learners that stay have the end, or a correct learner of the next epoch holds a certified snapshot. Only then a late learner goes on without
-//! a state, and installs that snapshot.
+//! a state, and installs that snapshot. The next epoch may decide nothing without its votes, so the others then make one at the end
+//! of this epoch, too.
 //!
 //! With 2f+1 learners the certificate shows only one correct holder, and nobody can tell which. There, and before protocol version 5, all nodes wait until the late
 //! ones have shown no sign of life for 16 T0, and 128 T0 at most. The admins' tool begins no change while such a learner is down.
@@ -37,6 +38,7 @@ use crate::message::{Birth, Message};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::turn::Turn;
+use crate::snapshot::opening::OpeningSnapshots;
 use crate::types::{Decree, Epoch, NodeId, NodeSet, Time};
 
 /// How long nodes wait if too few of those that stay have the state. In T0.
@@ -48,6 +50,7 @@ const PATIENCE_MAX: u32 = 128;
 #[derive(Debug)]
 struct Ended {
     since: Time,
+    end: Decree,
     /// The learners that go on as learners.
     stay: NodeSet,
     /// Of this many, enough are correct to certify the state in the next epoch.
@@ -93,6 +96,7 @@ impl Ended {
         let signatures = birth.certificate.signatures.iter();
         Ended {
             since: now,
+            end: birth.certificate.decree,
             stay,
             // If f grows, learners without a state sign what f+1 of those that stay have signed.
             holders: if has_sources {
@@ -187,9 +191,8 @@ pub(crate) struct Succession {
 impl Ordering {
     /// The decree that an idle order must reach: the end of this epoch, or its first checkpoint.
     pub fn goal(&self, member: &Member) -> Option<Decree> {
-        let (base, low) = (member.configuration.base(), self.checkpoints.low);
-        let every = member.configuration.limits().checkpoint_every;
-        let first = (base > Decree::NONE).then(|| Decree((base.0 / every + 1) * every));
+        let low = self.checkpoints.low;
+        let first = OpeningSnapshots::of(&member.configuration).checkpoint;
         let end = self.execution.next.as_ref().map(|next| next.ending.end);
         let goal = first.filter(|first| low < *first).or(end);
         goal.filter(|goal| low < *goal)
@@ -282,6 +285,17 @@ impl Succession {
         } else {
             self.due = Some(due).filter(|due| now < *due);
         }
+    }
+
+    /// Whether another learner that stays has not shown that it has the end, and would wait for it.
+    pub fn has_late_learner(&self, ordering: &Ordering, member: &Member) -> bool {
+        let Some(ended) = self.ended.as_ref().filter(|it| it.has_sources) else {
+            return false;
+        };
+        let lacking = ordering.acks.lacking(ended.end);
+        let late = lacking.minus(ended.signers).minus(self.ahead);
+        late.iter()
+            .any(|node| node != member.me && ended.stay.contains(node))
     }
 
     /// Whether the state is not safe yet, and this learner would take its own away or give it up.

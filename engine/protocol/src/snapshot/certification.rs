@@ -9,10 +9,12 @@
 //! | a newer certificate arrives | the node verifies it in the same way |
 //!
 //! *Bounds.* The node keeps the newest [`apart_max`] signed snapshots of each learner: learners that
-//! make progress are at most W decrees apart. [`crate::certificates`] bounds the verifications.
+//! make progress are at most W decrees apart. It also keeps the two with which an epoch opens.
+//! [`crate::certificates`] bounds the verifications.
 
 use twostep_crypto::SigningKey;
 
+use super::opening::OpeningSnapshots;
 use super::sizes::apart_max;
 use crate::certificates::{CertificateCollector, CertificateVerifier};
 use crate::configuration::Configuration;
@@ -28,13 +30,17 @@ pub struct Certification {
     collector: CertificateCollector<SignedSnapshot>,
     /// The most signed snapshots that the node keeps of each learner.
     claims_max: usize,
+    opening: OpeningSnapshots,
     newest: Option<SnapshotCertificate>,
 }
 
 /// The verifier for snapshot certificates of a cluster.
 pub fn verifier(configuration: &Configuration) -> CertificateVerifier<SignedSnapshot> {
     let (limits, quorums) = (configuration.limits(), configuration.quorums());
-    CertificateVerifier::new(configuration, quorums.f + 1, limits.checkpoint_every)
+    let mut verifier =
+        CertificateVerifier::new(configuration, quorums.f + 1, limits.checkpoint_every);
+    verifier.extra = OpeningSnapshots::of(configuration).base;
+    verifier
 }
 
 impl Certification {
@@ -42,6 +48,7 @@ impl Certification {
         Certification {
             collector: CertificateCollector::new(verifier(configuration)),
             claims_max: apart_max(configuration.limits()),
+            opening: OpeningSnapshots::of(configuration),
             newest: None,
         }
     }
@@ -111,7 +118,9 @@ impl Certification {
             });
             return Ok(self.newest.as_ref());
         }
-        self.collector.bound(claim.learner, self.claims_max);
+        let is_kept = |decree| self.opening.contains(decree);
+        self.collector
+            .bound_except(claim.learner, self.claims_max, is_kept);
         if failed {
             return Err(Refusal::BadSnapshot);
         }

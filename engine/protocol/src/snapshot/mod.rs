@@ -1,6 +1,7 @@
 //! What replicas know of snapshots: their sizes and their certificates. The engine makes and stores them.
 
 pub mod certification;
+pub(crate) mod opening;
 mod sizes;
 
 pub use certification::Certification;

@@ -41,6 +41,16 @@ impl<S: StateMachine> Executor<S> {
         self.image_with(self.machine.snapshot())
     }
 
+    /// Takes an image if this is the state with which the epoch begins. Returns whether it is.
+    pub(crate) fn image_base(&mut self) -> bool {
+        let is_base = self.schedule.is_base(self.executed);
+        if is_base {
+            let state = self.checked_snapshot();
+            self.image = Some(self.image_with(state));
+        }
+        is_base
+    }
+
     /// Takes the newest image. None if it was taken already.
     pub fn take_image(&mut self) -> Option<Image> {
         self.image.take()
@@ -89,7 +99,7 @@ impl<S: StateMachine> Executor<S> {
         self.registry.install(registry);
         self.publish_readings();
         self.continue_after(decree, results);
-        self.schedule.bytes = 0;
+        self.schedule.resume(decree);
         self.keep_soon();
         self.image = None;
         self.time = time;

@@ -1,7 +1,7 @@
 //! Decides after which decrees learners take snapshots (protocol.md section 5.4). The schedule
 //! depends only on the order, so all learners agree.
 
-use twostep_protocol::__private::Rule;
+use twostep_protocol::__private::{OpeningSnapshots, Rule};
 
 use crate::configuration::{Configuration, Limits};
 use crate::types::Decree;
@@ -14,6 +14,7 @@ pub(super) struct Schedule {
     limits: Limits,
     /// Whether the interval between snapshots grows with the size of the state.
     by_state: bool,
+    opening: OpeningSnapshots,
     /// A checkpoint with an unscheduled image. Either an admin has asked for it, or it is the first
     /// checkpoint of an epoch, which some learners may have entered without a state.
     pub extra: Option<Decree>,
@@ -26,13 +27,13 @@ pub(super) struct Schedule {
 impl Schedule {
     pub fn new(configuration: &Configuration) -> Schedule {
         let limits = *configuration.limits();
-        let base = configuration.base();
-        let every = limits.checkpoint_every;
+        let opening = OpeningSnapshots::of(configuration);
         Schedule {
             limits,
             by_state: limits.snapshot_every_bytes >= Limits::BY_STATE
                 && Rule::SnapshotsByState.holds_in(configuration.version()),
-            extra: (base > Decree::NONE).then(|| Decree((base.0 / every + 1) * every)),
+            opening,
+            extra: opening.checkpoint,
             imaged: Decree::NONE,
             bytes: 0,
         }
@@ -45,6 +46,19 @@ impl Schedule {
             bytes: self.bytes,
             ..Schedule::new(configuration)
         };
+    }
+
+    /// Continues after the snapshot of this decree.
+    pub fn resume(&mut self, decree: Decree) {
+        self.bytes = 0;
+        if self.is_base(decree) {
+            self.extra = self.opening.checkpoint;
+        }
+    }
+
+    /// Whether the epoch begins after this decree, and may have a snapshot there.
+    pub fn is_base(&self, decree: Decree) -> bool {
+        self.opening.base == Some(decree)
     }
 
     /// Schedules an extra snapshot for the first checkpoint at or after this decree.
@@ -104,6 +118,7 @@ mod tests {
         let mut schedule = Schedule {
             limits: Limits::default(),
             by_state,
+            opening: OpeningSnapshots::default(),
             extra: None,
             imaged: Decree::NONE,
             bytes: 0,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 use twostep_crypto::Scope;
 use twostep_net::pool::Body;
+use twostep_protocol::__private::OpeningSnapshots;
 use twostep_protocol::certificates::CertificateVerifier;
 use twostep_protocol::snapshot::certification;
 
@@ -44,9 +45,11 @@ pub struct SnapshotManager {
     /// The most snapshots without a certificate. The slowest of f+1 learners completes a
     /// certificate, and learners that make progress are at most W apart.
     uncertified_max: usize,
+    opening: OpeningSnapshots,
     store: Box<dyn Store>,
     imaging: Option<Imaging>,
-    waiting: Option<Image>,
+    /// The images that open the epoch, and the newest one. Ascending by decree.
+    waiting: VecDeque<Image>,
     /// Ascending by decree.
     kept: Vec<KeptSnapshot>,
     /// Certificates whose image may still be read; at most [`AWAITED_MAX`].
@@ -101,9 +104,10 @@ impl SnapshotManager {
             chunk_bytes: chunk_bytes(limits),
             chunks_max: chunks_max(limits),
             uncertified_max: apart_max(limits),
+            opening: OpeningSnapshots::of(configuration),
             store,
             imaging: None,
-            waiting: None,
+            waiting: VecDeque::new(),
             kept: Vec::new(),
             awaited: VecDeque::new(),
             receiving: None,
@@ -124,22 +128,26 @@ impl SnapshotManager {
         self.unreadable.take().map_or(Ok(self), Err)
     }
 
-    /// Takes an image to be read. It replaces one that waits: snapshots are due too often for the
-    /// state. All learners keep the newest one, so they agree on it when the order pauses.
+    /// Takes an image to be read. It replaces one that waits, unless that opens the epoch: snapshots
+    /// are due too often for the state. All learners keep the newest one, so they agree on it when the order pauses.
     pub fn image(&mut self, image: Image) {
         let decree = image.decree();
         if self.find(decree).is_some_and(KeptSnapshot::is_certified) {
             // The node executes this decree again after a restart.
             return;
         }
-        if let Some(older) = self.waiting.replace(image) {
-            let decree = older.decree();
+        let opening = self.opening;
+        let is_replaced =
+            |old: &mut Image| old.decree() >= decree || !opening.contains(old.decree());
+        while let Some(old) = self.waiting.pop_back_if(is_replaced) {
+            let decree = old.decree();
             self.report(SnapshotOutcome::Failed { decree });
         }
+        self.waiting.push_back(image);
     }
 
     pub fn has_work(&self) -> bool {
-        self.imaging.is_some() || self.waiting.is_some()
+        self.imaging.is_some() || !self.waiting.is_empty()
     }
 
     pub(crate) fn progress(&self) -> SnapshotProgress {
@@ -158,7 +166,7 @@ impl SnapshotManager {
     /// The decree of the image that [`work`](Self::work) reads. No later one replaces it from now on.
     pub(crate) fn begin_image(&mut self) -> Option<Decree> {
         if self.imaging.is_none()
-            && let Some(image) = self.waiting.take()
+            && let Some(image) = self.waiting.pop_front()
         {
             self.remove(image.decree());
             self.imaging = Some(Imaging {
@@ -279,6 +287,7 @@ impl SnapshotManager {
         }
         let uncertified = self.kept.iter().filter(|kept| !kept.is_certified());
         let mut old: Vec<Decree> = uncertified.map(|kept| kept.decree).collect();
+        old.retain(|decree| !self.opening.contains(*decree));
         old.truncate(old.len().saturating_sub(self.uncertified_max));
         old.into_iter().for_each(|decree| self.remove(decree));
     }
@@ -388,7 +397,7 @@ impl SnapshotManager {
         }
         self.imaging
             .take_if(|imaging| imaging.image.decree() == decree);
-        self.waiting.take_if(|image| image.decree() == decree);
+        self.waiting.retain(|image| image.decree() != decree);
         let own = self.find(decree).filter(|kept| kept.root == snapshot.root);
         let manifest = own.map(|own| own.manifest.clone());
         if manifest.is_none() {

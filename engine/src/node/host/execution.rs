@@ -177,6 +177,11 @@ impl Execution {
         self.perform(Task::Enter(Arc::clone(configuration), verifier, images));
     }
 
+    /// Call it right after [`enter`](Self::enter).
+    pub(super) fn image_base(&mut self) {
+        self.perform(Task::ImageBase);
+    }
+
     pub(super) fn is_decree_next(&self) -> bool {
         self.open.get(self.owner.outcomes_waiting()) == Some(&true)
     }

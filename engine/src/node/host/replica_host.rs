@@ -38,7 +38,7 @@ use crate::node::{ClusterFile, NodeError, NodeOptions, roles_in_words};
 use crate::platform;
 use crate::protocol::DiskHistory;
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::{Epoch, NodeId, Party, Time, Timestamp};
+use crate::types::{Digest, Epoch, NodeId, Party, Time, Timestamp};
 use crate::wall_clock::WallClock;
 
 /// Which node this is, where it listens, and where its state is.
@@ -146,6 +146,8 @@ pub(super) struct EpochResources {
     /// Whether the node has obtained a certified snapshot since the last removal, or needs none in
     /// this epoch.
     pub may_remove_epochs: bool,
+    /// The results of the state with which the epoch began, while an image of that state is being read.
+    pub base_results: Option<Digest>,
 }
 
 /// What the control socket can reach in the loop that runs the replica.

@@ -31,6 +31,7 @@ use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::journal::Recorder;
 use crate::message::wire::Bounds;
 use crate::node::lifecycle::durable::{self, Durable, Need, StatePlace};
+use crate::node::lifecycle::earlier_process;
 use crate::node::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use crate::node::lifecycle::kept_state;
 use crate::node::lifecycle::machine_check::{Expected, check_types, digests_image, extends_store};
@@ -48,7 +49,7 @@ use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{NodeConfig, NodeError};
 use crate::platform;
 use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{Decree, NodeId, Regency};
+use crate::types::{Decree, Digest, NodeId, Regency};
 use crate::wall_clock::WallClock;
 
 /// A node that has checked its directory. The caller may now open its ports, and then build the
@@ -95,6 +96,8 @@ pub struct CheckedMachine {
 pub(super) struct DiskStores {
     pub durable: Durable,
     pub manager: SnapshotManager,
+    /// Set if the manager has an image of the state with which the epoch began.
+    pub base_results: Option<Digest>,
 }
 
 impl Start {
@@ -112,8 +115,8 @@ impl Start {
         config.epochs.verify(&config.clusters)?;
         let expected = Expected::asking(&config, ask_cluster)?;
         kind.map_or(Ok(()), |kind| expected.check(kind))?;
-        durable::await_earlier_writes(&config.epochs.newest());
-        durable::sync_earlier_names(&config.folder, &config.epochs.newest());
+        earlier_process::await_writes(&config.epochs.newest());
+        earlier_process::sync_names(&config.folder, &config.epochs.newest());
         if !config.epochs.is_first() {
             folder::unmark_never_ran(&config.folder)?;
             destroy_old_keys(config.identity_path.as_deref(), &config.identity);
@@ -251,6 +254,7 @@ impl Start {
 
         let waker = around.waker;
         let pool = self.setup.pool.clone();
+        let base_results = stores.as_ref().and_then(|it| it.base_results);
         let (snapshots, recorder) =
             open_stores(stores, configuration, options, &order.order, &pool, &waker)?;
         let timeline = Timeline::new(
@@ -329,6 +333,7 @@ impl Start {
                 old_snapshots: None,
                 removal: EpochRemoval::default(),
                 may_remove_epochs: !is_learner,
+                base_results,
             },
         })
     }
@@ -457,6 +462,11 @@ impl Start {
             return Ok((machine, None));
         };
         let mut manager = durable.snapshot_manager(&setup.configuration)?;
+        // The node does not remember whether it has left a late learner behind.
+        let base_results = executor.image_base().then(|| executor.results());
+        if let Some(image) = executor.take_image() {
+            manager.image(image);
+        }
         let make = |from: Restoration<'_>| match machines {
             Machines::Real(wrap) => from.replica().map(wrap).map(HostedMachine::Real),
             Machines::Simulated(simulator) => simulator.restore(from).map(HostedMachine::Simulated),
@@ -467,7 +477,14 @@ impl Start {
             (&cluster.path, order),
             make,
         )?;
-        Ok((machine, Some(DiskStores { durable, manager })))
+        Ok((
+            machine,
+            Some(DiskStores {
+                durable,
+                manager,
+                base_results,
+            }),
+        ))
     }
 }
 
@@ -487,7 +504,10 @@ pub(super) fn open_stores(
             .map(|it| it.durable.journal.archive(pool.clone())),
         epoch: Arc::clone(configuration),
     };
-    let Some(DiskStores { durable, manager }) = stores else {
+    let Some(DiskStores {
+        durable, manager, ..
+    }) = stores
+    else {
         let store = MemoryStore::new(options.snapshot_bytes);
         let manager = SnapshotManager::new(configuration, Box::new(store));
         return Ok((Snapshots::start(manager, history, waker.clone())?, None));

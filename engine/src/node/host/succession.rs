@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use twostep_crypto::Identity;
-use twostep_protocol::__private::holds_snapshot;
+use twostep_protocol::__private::{holds_snapshot, leaves_late_learner};
 
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
 use super::replica_host::Host;
 use super::start::{DiskStores, open_stores};
 use crate::journal::Recorder;
-use crate::machine::{EpochEnd, Input, To};
+use crate::machine::{EpochEnd, Input, Replies, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
 use crate::node::lifecycle::durable::{Durable, Need};
@@ -26,7 +26,7 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::tunables::Durability;
 use crate::node::{ClusterFile, NodeError};
 use crate::protocol::{DiskHistory, Replica};
-use crate::types::{NodeId, NodeSet, Party, Time};
+use crate::types::{Decree, NodeId, NodeSet, Party, Time};
 
 impl Host {
     /// Applies the addresses and births that discovery has learned from nodes without a link.
@@ -108,6 +108,7 @@ impl Host {
         // On failure the directory stays in the old epoch, because only a binary that supports the
         // new epoch may write its files.
         configuration.check_spoken(self.resources.release)?;
+        let images_base = has_state && self.machine.replica().is_some_and(leaves_late_learner);
         let beginning = self.next_beginning(&cluster, node, &identity, has_state)?;
         let setup = beginning.setup.clone();
         let machine = match (links.simulator(), self.machine.real()) {
@@ -139,6 +140,11 @@ impl Host {
             Arc::clone(&setup.verifier),
             self.snapshots.images(),
         );
+        self.resources.base_results = None;
+        if images_base {
+            self.resources.base_results = self.outbox.order.results();
+            self.execution.image_base();
+        }
         self.outbox.begin_epoch();
         self.outbox.timeline.on_epoch(&configuration, now);
         // The new machine knows nothing of the wall clock and the state machine yet.
@@ -165,6 +171,20 @@ impl Host {
             configuration.members().len()
         );
         Ok(true)
+    }
+
+    /// An image is read. If it is that of the epoch's base, the replica still needs the results to sign it.
+    pub(super) fn on_imaged(&mut self, links: &mut impl Links, now: Time, decree: Decree) {
+        let is_base = decree == self.identification.cluster.configuration.base();
+        if let Some(results) = self.resources.base_results.take_if(|_| is_base) {
+            let executed = Input::Executed {
+                decree,
+                replies: &Replies::default(),
+                results,
+                imaged: true,
+            };
+            self.step(links, now, executed);
+        }
     }
 
     fn next_beginning(
@@ -226,6 +246,7 @@ impl Host {
             stores = Some(DiskStores {
                 durable: opened,
                 manager,
+                base_results: None,
             });
         }
         let (snapshots, recorder) = open_stores(

@@ -53,6 +53,8 @@ pub(super) enum Task {
     Report {
         digests: bool,
     },
+    /// Takes an image of the state with which the epoch begins.
+    ImageBase,
     Enter(
         Arc<Configuration>,
         Arc<RequestVerifier>,
@@ -158,6 +160,10 @@ impl State {
                 }
             }
             Task::Report { digests } => self.report(digests),
+            Task::ImageBase => {
+                executor.image_base();
+                self.hand_over_image();
+            }
             Task::Enter(configuration, verifier, images) => {
                 executor.enter(&configuration, Some(verifier));
                 self.images = images;

@@ -104,6 +104,9 @@ impl Host {
                     if is_held {
                         self.outbox.order.on_snapshots(&self.snapshots.progress());
                     }
+                    if let Input::Snapshot(SnapshotOutcome::Imaged { decree, .. }) = input {
+                        self.on_imaged(links, now, decree);
+                    }
                     self.step(links, now, input);
                 }
                 FromSnapshots::Install(install) => self.execution.install(install),

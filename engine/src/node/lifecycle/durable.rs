@@ -42,7 +42,7 @@ use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
-use crate::node::order::{History, KeptOrder, ORDER_FOLDER};
+use crate::node::order::{History, KeptOrder};
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
@@ -343,28 +343,6 @@ pub(crate) fn disk_faults(options: &NodeOptions) -> Option<DiskFaultHandle> {
     let handle = allowed.then(DiskFaultHandle::new)?;
     handle.set(options.disk_faults.0);
     Some(handle)
-}
-
-/// Waits until no write of an earlier process to the journal of this epoch's folder is in flight.
-pub(crate) fn await_earlier_writes(folder: &Path) {
-    if let Ok(journal) = DiskFolder::open_to_read(&folder.join(JOURNAL_FOLDER)) {
-        crate::journal::segment::await_earlier_writes(&*journal);
-    }
-}
-
-/// An earlier process may have ended between a rename and the sync of its folder. This one relies on the new name, such as that of
-/// a spare segment, so a later power cut must not take it away.
-pub(crate) fn sync_earlier_names(node: &Path, epoch: &Path) {
-    let of_epoch = [JOURNAL_FOLDER, SNAPSHOTS_FOLDER].map(|name| epoch.join(name));
-    let of_node = [ORDER_FOLDER, STATE_FOLDER].map(|name| node.join(name));
-    let folders = of_epoch.iter().chain(&of_node).map(PathBuf::as_path);
-    for folder in folders.chain([epoch, node]) {
-        if file_system::exists(folder)
-            && let Err(error) = file_system::sync_folder(folder)
-        {
-            warn!("{}: cannot sync the directory: {error}", folder.display());
-        }
-    }
 }
 
 fn snapshot_manager(

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod durable;
+pub(crate) mod earlier_process;
 pub mod epoch_journals;
 pub(crate) mod epoch_removal;
 mod first_state;

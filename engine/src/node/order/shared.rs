@@ -30,7 +30,7 @@ use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
 use crate::order::inquiry::SnapshotReport;
 use crate::order::{epoch_of, write_certificate};
-use crate::types::{Decree, NodeId};
+use crate::types::{Decree, Digest, NodeId};
 
 /// The number of recent certificates that stay in memory.
 const CERTIFICATES_MAX: usize = 256;
@@ -115,6 +115,11 @@ impl KeptOrder {
 
     pub fn executed(&self) -> u64 {
         self.recent.lock().executed
+    }
+
+    /// The results of the last decree that was executed.
+    pub(crate) fn results(&self) -> Option<Digest> {
+        self.recent.lock().results
     }
 
     /// Updates the snapshot report. It keeps the maxima, because `progress` restarts with each

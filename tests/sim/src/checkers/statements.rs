@@ -58,8 +58,8 @@ pub struct StatementChecker {
     /// The results that corrupt nodes signed. A restarted node finds them in its records and sends
     /// them again.
     corrupt_results: BTreeMap<(NodeId, Decree), Digest>,
-    /// The first snapshot that a learner signed at each decree.
-    snapshots: BTreeMap<Decree, (NodeId, Snapshot)>,
+    /// The first snapshot that a learner signed at each decree, by epoch.
+    snapshots: BTreeMap<(usize, Decree), (NodeId, Snapshot)>,
     /// The chain and the results of the first checkpoint that a learner signed at each decree.
     checkpoints: BTreeMap<Decree, (NodeId, Digest, Digest)>,
 }
@@ -497,7 +497,8 @@ impl StatementChecker {
         if self.corrupt.contains(node) {
             return Ok(());
         }
-        let (first, other) = *self.snapshots.entry(decree).or_insert((node, *snapshot));
+        let place = (self.nodes[node].epoch, decree);
+        let (first, other) = *self.snapshots.entry(place).or_insert((node, *snapshot));
         if other == *snapshot {
             return Ok(());
         }

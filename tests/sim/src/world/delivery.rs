@@ -22,11 +22,7 @@ impl World<'_> {
             } => match to {
                 _ if self.is_void(from, to, runs) => Ok(()),
                 End::Node(node) if self.epochs.waiting.contains(node) => self.join(node),
-                End::Node(node)
-                    if epoch > self.nodes[node].epoch
-                        && (self.knows_no_member(node)
-                            || self.nodes[node].is_up && self.waits_in_vain(node)) =>
-                {
+                End::Node(node) if epoch > self.nodes[node].epoch && self.knows_no_member(node) => {
                     self.bring_birth(node)
                 }
                 _ if !self.is_of_epoch(from, to, epoch, &bytes) => Ok(()),

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twostep_engine::__private::Rule;
 use twostep_engine::__private::mark_if;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::machine::JournalState;
@@ -14,7 +13,7 @@ use twostep_engine::message::wire::Bounds;
 use twostep_engine::message::{Birth, Message, wire};
 use twostep_engine::node::ClusterFile;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, NodeId, NodeSet, RecordSeq, Time};
+use twostep_engine::types::{Decree, NodeId, NodeSet, RecordSeq};
 use twostep_net::pool::{Body, Pool};
 use twostep_net::{Address, Carrier};
 
@@ -26,17 +25,12 @@ use crate::network::End;
 use crate::scale_model::ClientPart;
 use crate::trace::TraceEvent;
 
-/// After this many T0, a node that stays behind says so in its log.
-const OPERATOR_T0: u32 = 160;
-
 /// What a world remembers of its epochs.
 pub(super) struct Epochs {
     /// By epoch.
     pub clusters: Vec<Arc<Configuration>>,
     /// By epoch: how it ended.
     pub births: Vec<(Birth, Body)>,
-    /// When the newest epoch began.
-    pub born_at: Time,
     /// The members of all epochs so far.
     pub members: NodeSet,
     /// New members that have not heard of their epoch yet.
@@ -50,7 +44,6 @@ impl Epochs {
         Epochs {
             clusters: vec![Arc::clone(first)],
             births: Vec::new(),
-            born_at: Time(0),
             members: first.nodes(),
             waiting: NodeSet::EMPTY,
             first: ClusterFile {
@@ -198,23 +191,6 @@ impl World<'_> {
         is_stranded
     }
 
-    /// The runbook's case: a late learner has waited for long, all learners that leave are faulty, and more than f of the
-    /// leaving and the present nodes are.
-    pub(super) fn waits_in_vain(&self, node: NodeId) -> bool {
-        let own = self.cluster_of(node);
-        let next = &self.configuration;
-        let leaving = own.learners().minus(next.nodes());
-        let is_faulty = |other: &NodeId| !self.is_correct(*other);
-        let faulty = leaving.union(next.nodes()).iter().filter(is_faulty);
-        self.nodes[node].epoch + 2 == self.epochs.clusters.len()
-            && self.now.since(self.epochs.born_at) > self.scenario.t0_max() * OPERATOR_T0
-            && own.learners().contains(node)
-            && next.learners().contains(node)
-            && leaving.iter().all(|other| is_faulty(&other))
-            && faulty.count() > next.f()
-            && Rule::SafeState.holds_in(own.version())
-    }
-
     /// Whether a birth makes `node` read pages that show a certified state after its epoch. Liars show one at once.
     pub(super) fn shows_safe_state(&self, from: End, node: NodeId, bytes: &Body) -> bool {
         let own = self.nodes[node].epoch;
@@ -223,7 +199,7 @@ impl World<'_> {
         };
         let holds = |learner: &NodeId| {
             let other = &self.nodes[*learner];
-            let is_held = other.certified_snapshot > next.base() && !other.lacks_state;
+            let is_held = other.held_snapshot_in > own && !other.lacks_state;
             other.is_up && other.epoch > own && (is_held || self.byzantine.contains(*learner))
         };
         wire::shows_birth(bytes)
@@ -309,7 +285,6 @@ impl World<'_> {
         wire::encode(&Message::Birth(Box::new(birth.clone())), &mut self.scratch);
         let epochs = &mut self.epochs;
         epochs.births.push((birth, self.pool.copy(&self.scratch)));
-        epochs.born_at = self.now;
         epochs.waiting = epochs.waiting.union(next.nodes().minus(epochs.members));
         epochs.members = epochs.members.union(next.nodes());
         epochs.clusters.push(Arc::clone(&next));

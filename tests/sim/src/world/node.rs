@@ -75,8 +75,8 @@ pub(super) struct Node {
     pub lacks_state: bool,
     /// The newest certified checkpoint that the node knows.
     pub low: Decree,
-    /// The node knows a certificate for this snapshot, and for no later one.
-    pub certified_snapshot: Decree,
+    /// The last epoch in which it has held a certified snapshot.
+    pub held_snapshot_in: usize,
     /// How long the node waits for its leader, if it is a proposer.
     pub timeout: Duration,
     /// What its journal reports.
@@ -127,7 +127,7 @@ impl Node {
             epoch: 0,
             lacks_state: false,
             low: Decree::NONE,
-            certified_snapshot: Decree::NONE,
+            held_snapshot_in: 0,
             timeout,
             journal: JournalState::Ok,
             disk_history: DiskHistory::Fresh,

@@ -134,6 +134,9 @@ impl Simulator for Watcher<'_, '_> {
                 self.line(|| format!("has #{} on its disk", seq.0));
                 self.check(|world, node| world.statements.durable(node, seq));
             }
+            Input::Executed { decree, .. } if decree == world.cluster_of(node).base() => {
+                world.reached.note("snapshot at the base of an epoch");
+            }
             Input::Executed {
                 decree,
                 results,
@@ -154,6 +157,9 @@ impl Simulator for Watcher<'_, '_> {
                 let decree = certificate.snapshot.decree;
                 world.on_installed(node, decree);
                 self.change = Some(StateChange::Installed(decree));
+            }
+            Input::Snapshot(SnapshotOutcome::Held(_)) => {
+                world.nodes[node].held_snapshot_in = world.nodes[node].epoch;
             }
             Input::Snapshot(SnapshotOutcome::NotInstalled { .. }) => {
                 world.reached.note("snapshot not installed");
@@ -307,7 +313,6 @@ impl World<'_> {
             }
             Event::SnapshotCertified { decree } => {
                 self.snapshot = self.snapshot.max(decree);
-                host.certified_snapshot = decree;
             }
             Event::Lied { node: liar, lie }
                 if !self.byzantine.contains(node)

@@ -94,29 +94,6 @@ fn a_node_that_leaves_waits_for_a_needed_learner() {
     }
 }
 
-/// Node 1 is late. Its only source and the new node die before the next epoch has decided anything.
-#[test]
-fn an_operator_ends_the_wait_for_a_source_that_is_gone() {
-    let mut world = changing(scenario(Lean), &replaced(Lean), &Honest);
-    run_until(&mut world, |world| world.end().is_some());
-    let late = NodeSet::one(NodeId(1));
-    let others = world.configuration().nodes().minus(late);
-    world.cut(others, late, T0 * 20);
-    run_until(&mut world, |world| world.configuration().epoch().0 == 1);
-    let new = world.configuration().nodes().minus(others).minus(late);
-    run_until(&mut world, |world| {
-        new.iter().all(|it| world.journal_of(it).is_some())
-    });
-    for node in new.iter().chain([NodeId(2)]) {
-        world.stop(node).unwrap();
-    }
-    let decided = world.decrees();
-    world.run(T0 * 100, |_| false).unwrap();
-    assert_eq!(world.decrees(), decided, "no timer has ended the wait");
-    finish(&mut world).unwrap();
-    assert!(world.reached.times("operator named a member") > 0);
-}
-
 /// Node 1 hears nothing, and the others cannot tell it from a liar. Node 2 leaves once the state is certified.
 #[test]
 fn a_late_learner_that_runs_pauses_a_change_only_for_a_bounded_time() {

@@ -3,6 +3,7 @@
 mod absent;
 mod clients;
 mod idle;
+mod opening;
 mod power_cuts;
 mod reads;
 mod wrong_rules;

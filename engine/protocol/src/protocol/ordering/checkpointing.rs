@@ -34,7 +34,7 @@ impl Checkpointing {
             low: configuration.base(),
             low_certificate: configuration.origin().map(Certificate::of_origin),
             own: None,
-            signed: Decree::NONE,
+            signed: configuration.base(),
             postponed: Vec::new(),
         }
     }

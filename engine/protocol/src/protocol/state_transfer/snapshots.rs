@@ -24,6 +24,7 @@ use crate::protocol::outbox::PendingSend;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
 use crate::quorum::FaultModel;
+use crate::snapshot::opening::OpeningSnapshots;
 use crate::snapshot::{Certification, apart_max};
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Time, earlier};
@@ -47,11 +48,12 @@ pub(crate) struct Snapshots {
     pub(super) certification: Certification,
     /// The bound of `open` and `own`: how many snapshots learners can be apart.
     own_max: usize,
+    opening: OpeningSnapshots,
     /// Executed, but the host has not computed the root yet.
     open: VecDeque<Snapshot>,
     own: VecDeque<Snapshot>,
-    /// The newest of them, which is retransmitted until it is certified.
-    signed: Option<(SignedSnapshot, Resend)>,
+    /// The newest of them, and those that open the epoch. They are retransmitted until they are certified.
+    signed: Vec<(SignedSnapshot, Resend)>,
     /// Signed snapshots of decrees that the journal does not have yet.
     postponed: Vec<SignedSnapshot>,
     /// When a learner without a state first heard of a snapshot that is still not certified.
@@ -72,7 +74,8 @@ impl Snapshots {
             own_max: apart_max(configuration.limits()),
             open: VecDeque::new(),
             own: VecDeque::new(),
-            signed: None,
+            opening: OpeningSnapshots::of(configuration),
+            signed: Vec::new(),
             postponed: Vec::new(),
             uncertified_since: None,
             held: VecDeque::new(),
@@ -122,11 +125,15 @@ impl Snapshots {
     pub(super) fn forget_own(&mut self) {
         self.open.clear();
         self.own.clear();
-        self.signed = None;
+        self.signed.clear();
     }
 
     pub fn deadline(&self, t0: Duration) -> Option<Time> {
-        let signed = self.signed.as_ref().and_then(|(_, resend)| resend.at());
+        let signed = self
+            .signed
+            .iter()
+            .filter_map(|(_, resend)| resend.at())
+            .min();
         let transfer = self.transfer.as_ref();
         let transfer = transfer.and_then(|transfer| transfer.deadline(t0));
         earlier(earlier(signed, transfer), self.ask_at)
@@ -141,7 +148,22 @@ impl Snapshots {
             root: Digest::ZERO,
         };
         // The host reads one image while the next one waits.
-        push_bounded(&mut self.open, snapshot, self.own_max + 2);
+        push_bounded(&mut self.open, snapshot, self.own_max + 2, self.opening);
+    }
+
+    /// The host has an image of the state with which the epoch began. It reads that one before all others.
+    pub fn on_base_imaged(&mut self, results: Digest, configuration: &Configuration) {
+        if let Some(origin) = configuration
+            .origin()
+            .filter(|_| self.opening.base.is_some())
+        {
+            self.open.push_front(Snapshot {
+                decree: origin.decree,
+                chain: origin.chain,
+                results,
+                root: Digest::ZERO,
+            });
+        }
     }
 
     /// The host has no image of the state after `decree`. It may still read an older one.
@@ -165,7 +187,7 @@ impl Snapshots {
             return;
         };
         let snapshot = Snapshot { root, ..executed };
-        push_bounded(&mut self.own, snapshot, self.own_max);
+        push_bounded(&mut self.own, snapshot, self.own_max, self.opening);
         if decree > self.certification.decree() {
             let member = turn.member;
             let signs = u64::from(!member.crash_only());
@@ -197,7 +219,11 @@ impl Snapshots {
             return;
         }
         turn.send(turn.member.learners(), &Message::Snapshot(signed));
-        self.signed = Some((signed, Resend::said(turn.now, turn.member.t0())));
+        self.signed.retain(|(older, _)| {
+            older.snapshot.decree < decree && self.opening.contains(older.snapshot.decree)
+        });
+        self.signed
+            .push((signed, Resend::said(turn.now, turn.member.t0())));
         // It is this learner's first one for the decree, so it is not refused.
         let _ = self.on_signed(signed, ordering, turn);
     }
@@ -205,12 +231,12 @@ impl Snapshots {
     pub fn retransmit(&mut self, turn: &mut Turn<'_>) {
         let certified = self.certification.decree();
         self.signed
-            .take_if(|(signed, _)| signed.snapshot.decree <= certified);
-        if let Some((signed, resend)) = &mut self.signed
-            && resend.due(turn.now, turn.member.t0())
-        {
-            turn.send(turn.member.learners(), &Message::Snapshot(*signed));
-            turn.retransmitted(Retransmission::Snapshot);
+            .retain(|(signed, _)| signed.snapshot.decree > certified);
+        for (signed, resend) in &mut self.signed {
+            if resend.due(turn.now, turn.member.t0()) {
+                turn.send(turn.member.learners(), &Message::Snapshot(*signed));
+                turn.retransmitted(Retransmission::Snapshot);
+            }
         }
     }
 
@@ -473,9 +499,19 @@ fn lacks_state(node: NodeId, turn: &Turn<'_>) -> bool {
     status.is_some_and(|(status, _)| status.diverged)
 }
 
-fn push_bounded(queue: &mut VecDeque<Snapshot>, snapshot: Snapshot, max: usize) {
-    if queue.len() == max {
-        queue.pop_front();
+/// The snapshots that open the epoch stay, and do not count.
+fn push_bounded(
+    queue: &mut VecDeque<Snapshot>,
+    snapshot: Snapshot,
+    max: usize,
+    opening: OpeningSnapshots,
+) {
+    let kept = queue
+        .iter()
+        .take_while(|it| opening.contains(it.decree))
+        .count();
+    if queue.len() >= kept + max {
+        queue.remove(kept);
     }
     queue.push_back(snapshot);
 }
