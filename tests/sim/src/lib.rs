@@ -104,6 +104,10 @@ pub mod __private {
         world.jump_timers(node, by);
     }
 
+    pub fn fill_disk(world: &mut World<'_>, node: NodeId, lasting: Duration) {
+        world.stick_journal(node, twostep_engine::machine::JournalState::Full, lasting);
+    }
+
     pub fn slow_down(world: &mut World<'_>, node: NodeId, by_ns: u64, lasting: Duration) {
         world.slow_down(node, by_ns, lasting);
     }

@@ -97,6 +97,12 @@ impl<S: StateMachine> Executor<S> {
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
         *self.recent.shared().usage() = std::mem::take(&mut self.transactions.loaded_usage);
         self.registry.install(registry);
+        if self.schedule.is_base(decree) {
+            // An image omits a table that no decree has used yet.
+            self.stream()
+                .retention()
+                .enter(self.registry.configuration());
+        }
         self.publish_readings();
         self.continue_after(decree, results);
         self.schedule.resume(decree);

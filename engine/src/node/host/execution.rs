@@ -177,7 +177,7 @@ impl Execution {
         self.perform(Task::Enter(Arc::clone(configuration), verifier, images));
     }
 
-    /// Call it right after [`enter`](Self::enter).
+    /// Takes an image, unless the executor has left the state with which the epoch begins.
     pub(super) fn image_base(&mut self) {
         self.perform(Task::ImageBase);
     }

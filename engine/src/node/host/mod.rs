@@ -12,6 +12,7 @@
 //! So a node with one lane, one with several and one in the simulator run the same code.
 
 mod archive_questions;
+mod base_snapshot;
 mod client_pauses;
 pub mod control;
 mod effects;

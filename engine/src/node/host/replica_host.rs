@@ -146,8 +146,21 @@ pub(super) struct EpochResources {
     /// Whether the node has obtained a certified snapshot since the last removal, or needs none in
     /// this epoch.
     pub may_remove_epochs: bool,
-    /// The results of the state with which the epoch began, while an image of that state is being read.
-    pub base_results: Option<Digest>,
+    pub base_snapshot: Option<BaseSnapshot>,
+}
+
+/// A snapshot at the epoch's base that the replica has not signed yet.
+pub(super) struct BaseSnapshot {
+    pub results: Digest,
+    pub retry_at: Option<Time>,
+}
+
+impl BaseSnapshot {
+    /// The image of a state with these results is taken.
+    pub fn new(results: Digest) -> BaseSnapshot {
+        let retry_at = None;
+        BaseSnapshot { results, retry_at }
+    }
 }
 
 /// What the control socket can reach in the loop that runs the replica.

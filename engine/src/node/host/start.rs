@@ -17,7 +17,7 @@ use super::effects::Outbox;
 use super::execution::{DedicatedThread, Execution, NodeExecutor};
 use super::hosted::{Beginning, Hosted, HostedMachine};
 use super::ports::Simulator;
-use super::replica_host::{ControlPort, EpochResources, Host, Identification};
+use super::replica_host::{BaseSnapshot, ControlPort, EpochResources, Host, Identification};
 use super::sleep::SleepWatch;
 use super::snapshots::Snapshots;
 use super::status_collector::StatusCollector;
@@ -333,7 +333,7 @@ impl Start {
                 old_snapshots: None,
                 removal: EpochRemoval::default(),
                 may_remove_epochs: !is_learner,
-                base_results,
+                base_snapshot: base_results.map(BaseSnapshot::new),
             },
         })
     }

@@ -12,10 +12,10 @@ use twostep_protocol::__private::{holds_snapshot, leaves_late_learner};
 
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
-use super::replica_host::Host;
+use super::replica_host::{BaseSnapshot, Host};
 use super::start::{DiskStores, open_stores};
 use crate::journal::Recorder;
-use crate::machine::{EpochEnd, Input, Replies, To};
+use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
 use crate::node::lifecycle::durable::{Durable, Need};
@@ -26,7 +26,7 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::tunables::Durability;
 use crate::node::{ClusterFile, NodeError};
 use crate::protocol::{DiskHistory, Replica};
-use crate::types::{Decree, NodeId, NodeSet, Party, Time};
+use crate::types::{NodeId, NodeSet, Party, Time};
 
 impl Host {
     /// Applies the addresses and births that discovery has learned from nodes without a link.
@@ -140,9 +140,9 @@ impl Host {
             Arc::clone(&setup.verifier),
             self.snapshots.images(),
         );
-        self.resources.base_results = None;
+        let results = self.outbox.order.results().filter(|_| images_base);
+        self.resources.base_snapshot = results.map(BaseSnapshot::new);
         if images_base {
-            self.resources.base_results = self.outbox.order.results();
             self.execution.image_base();
         }
         self.outbox.begin_epoch();
@@ -171,20 +171,6 @@ impl Host {
             configuration.members().len()
         );
         Ok(true)
-    }
-
-    /// An image is read. If it is that of the epoch's base, the replica still needs the results to sign it.
-    pub(super) fn on_imaged(&mut self, links: &mut impl Links, now: Time, decree: Decree) {
-        let is_base = decree == self.identification.cluster.configuration.base();
-        if let Some(results) = self.resources.base_results.take_if(|_| is_base) {
-            let executed = Input::Executed {
-                decree,
-                replies: &Replies::default(),
-                results,
-                imaged: true,
-            };
-            self.step(links, now, executed);
-        }
     }
 
     fn next_beginning(

@@ -104,14 +104,15 @@ impl Host {
                     if is_held {
                         self.outbox.order.on_snapshots(&self.snapshots.progress());
                     }
-                    if let Input::Snapshot(SnapshotOutcome::Imaged { decree, .. }) = input {
-                        self.on_imaged(links, now, decree);
+                    if let Input::Snapshot(outcome) = &input {
+                        self.follow_base_snapshot(links, now, outcome);
                     }
                     self.step(links, now, input);
                 }
                 FromSnapshots::Install(install) => self.execution.install(install),
             }
         }
+        self.retry_base_snapshot(now);
         self.pause_clients(links, now);
         worked
     }

@@ -218,7 +218,7 @@ impl World<'_> {
     }
 
     /// The journal of a node stores nothing for a while.
-    fn stick_journal(&mut self, node: NodeId, state: JournalState, lasting: Duration) {
+    pub(crate) fn stick_journal(&mut self, node: NodeId, state: JournalState, lasting: Duration) {
         let host = &mut self.nodes[node];
         if !host.is_up || std::mem::replace(&mut host.has_disk_fault, true) {
             return;

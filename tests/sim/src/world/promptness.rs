@@ -95,7 +95,9 @@ impl World<'_> {
             let asked = self.now;
             self.ask(0, 1);
             accomplice.keep_busy(self, load, self.rest_bound(), |world| {
+                // The accomplice's session may have displaced that of the call, which then ends without a commit.
                 world.committed > committed
+                    || world.clients[0].asked == 0 && world.unresolved() == 0
             })?;
             calls += 1;
             slow += u32::from(self.now.since(asked) > t0 * 3);

@@ -214,7 +214,11 @@ impl Snapshots {
     /// The log below this learner's snapshot is durable: sends the signed snapshot, and counts it.
     pub fn send(&mut self, signed: SignedSnapshot, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         let decree = signed.snapshot.decree;
-        if decree <= ordering.execution.superseded || decree <= self.certification.decree() {
+        // After an installation, it may execute a decree for the first time that it has learned long ago.
+        let is_first = self.own.contains(&signed.snapshot)
+            && self.certification.said(turn.member.me, decree).is_none();
+        let is_superseded = decree <= ordering.execution.superseded && !is_first;
+        if is_superseded || decree <= self.certification.decree() {
             // Its state was replaced, or it was certified meanwhile.
             return;
         }
