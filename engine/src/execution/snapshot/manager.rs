@@ -333,7 +333,11 @@ impl SnapshotManager {
             .seal(decree, &encode(&certificate, self.is_signed))
         {
             self.forget(decree);
-            return self.on_unwritten(decree, &error);
+            self.on_unwritten(decree, &error);
+            // The host may make this image again.
+            self.awaited.push_front(certificate);
+            self.awaited.truncate(AWAITED_MAX);
+            return self.report(SnapshotOutcome::Failed { decree });
         }
         self.kept[at].certificate = Some(certificate.clone());
         self.report(SnapshotOutcome::Held(Box::new(certificate)));

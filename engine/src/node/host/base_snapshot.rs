@@ -35,9 +35,9 @@ impl Host {
                     results: pending.results,
                     imaged: true,
                 };
-                self.resources.base_snapshot = None;
                 self.step(links, now, executed);
             }
+            SnapshotOutcome::Held(_) => self.resources.base_snapshot = None,
             _ => {}
         }
     }

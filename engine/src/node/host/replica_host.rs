@@ -149,7 +149,7 @@ pub(super) struct EpochResources {
     pub base_snapshot: Option<BaseSnapshot>,
 }
 
-/// A snapshot at the epoch's base that the replica has not signed yet.
+/// A snapshot at the epoch's base while the node holds no certified one.
 pub(super) struct BaseSnapshot {
     pub results: Digest,
     pub retry_at: Option<Time>,

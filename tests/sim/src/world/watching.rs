@@ -158,6 +158,11 @@ impl Simulator for Watcher<'_, '_> {
                 world.on_installed(node, decree);
                 self.change = Some(StateChange::Installed(decree));
             }
+            Input::Snapshot(SnapshotOutcome::Failed { decree })
+                if decree == world.cluster_of(node).base() =>
+            {
+                world.reached.note("snapshot at the base not written");
+            }
             Input::Snapshot(SnapshotOutcome::Held(_)) => {
                 world.nodes[node].held_snapshot_in = world.nodes[node].epoch;
             }

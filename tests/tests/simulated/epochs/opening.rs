@@ -61,13 +61,19 @@ fn a_restart_makes_the_snapshot_at_the_base_again() {
     finish(&mut world).unwrap();
 }
 
+/// The disk fills at each moment of the first milliseconds. In some of them, the image is being written.
 #[test]
 fn the_snapshot_at_the_base_is_made_again_after_a_full_disk() {
-    let mut world = without_source(|world| fill_disk(world, NodeId(3), T0 * 30));
-    world.run(T0 * 29, |_| false).unwrap();
-    assert_eq!(world.reached.times("snapshot at the base of an epoch"), 1);
-    await_base_snapshot(&mut world);
-    finish(&mut world).unwrap();
+    let mut failures = 0;
+    for moment in 0..10 {
+        let mut world = without_source(|world| {
+            world.run(T0 / 50 * moment, |_| false).unwrap();
+            fill_disk(world, NodeId(3), T0 * 30);
+        });
+        finish(&mut world).unwrap();
+        failures += world.reached.times("snapshot at the base not written");
+    }
+    assert!(failures > 0);
 }
 
 /// Node 1 learns the first checkpoint while it fetches the state of the base. Node 0 signs no later snapshot.
