@@ -52,7 +52,8 @@ pub struct SnapshotManager {
     waiting: VecDeque<Image>,
     /// Ascending by decree.
     kept: Vec<KeptSnapshot>,
-    /// Certificates whose image may still be read; at most [`AWAITED_MAX`].
+    /// The oldest and the newest certificate whose image may still be read. A learner that lags reaches
+    /// only the oldest one.
     awaited: VecDeque<SnapshotCertificate>,
     receiving: Option<Receiving>,
     /// Whether that transfer is one of an earlier run, for which the replica has not asked again.
@@ -169,6 +170,8 @@ impl SnapshotManager {
             && let Some(image) = self.waiting.pop_front()
         {
             self.remove(image.decree());
+            self.awaited
+                .retain(|awaited| awaited.snapshot.decree >= image.decree());
             self.imaging = Some(Imaging {
                 image,
                 manifest: Manifest::default(),
@@ -315,7 +318,7 @@ impl SnapshotManager {
         let decree = snapshot.decree;
         let Some(at) = self.kept.iter().position(|kept| kept.decree == decree) else {
             if self.awaited.len() == AWAITED_MAX {
-                self.awaited.pop_front();
+                self.awaited.pop_back();
             }
             return self.awaited.push_back(certificate);
         };

@@ -124,10 +124,15 @@ fn add_snapshot(
     else {
         panic!("the manager makes an image");
     };
+    manager.perform(certify(decree, executor.results(), root));
+    executor.state_digest()
+}
+
+fn certify(decree: Decree, results: Digest, root: Digest) -> SnapshotTask {
     let snapshot = Snapshot {
         decree,
         chain: Digest([1; 32]),
-        results: executor.results(),
+        results,
         root,
     };
     let voice = |learner| SnapshotSignature {
@@ -138,8 +143,40 @@ fn add_snapshot(
         snapshot,
         signatures: vec![voice(0), voice(2)],
     };
-    manager.perform(SnapshotTask::Certified(Box::new(certificate)));
-    executor.state_digest()
+    SnapshotTask::Certified(Box::new(certificate))
+}
+
+/// Without a snapshot, its journal would grow for as long as it lags.
+#[test]
+fn a_learner_that_stays_five_snapshots_behind_still_gets_new_ones() {
+    let configuration = configuration();
+    let noop = Batch::noop(&configuration.scope());
+    let [mut ahead, mut behind] = [(); 2].map(|()| {
+        let executor = Executor::new(&configuration, KeyValue::new());
+        (executor, manager(&MemoryFolder::new(), &configuration))
+    });
+    let next_snapshot = |(executor, manager): &mut (Executor<KeyValue>, SnapshotManager)| {
+        for _ in 0..4 {
+            executor.execute(executor.executed().next(), &noop);
+        }
+        manager.image(executor.take_image().expect("a multiple of S"));
+        while manager.has_work() {
+            manager.work();
+        }
+    };
+    for round in 0..30 {
+        next_snapshot(&mut ahead);
+        let Some(SnapshotManagerOutcome::Report(SnapshotOutcome::Imaged { decree, root })) =
+            ahead.1.outcome()
+        else {
+            panic!("the manager makes an image");
+        };
+        behind.1.perform(certify(decree, ahead.0.results(), root));
+        if round >= 5 {
+            next_snapshot(&mut behind);
+        }
+    }
+    assert!(behind.1.newest_decree() > Some(Decree(4 * 15)));
 }
 
 #[test]
