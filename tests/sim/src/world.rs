@@ -190,7 +190,7 @@ pub struct World<'f> {
     judging: Judging,
     pub images: ImageChecker,
     /// The digest of the state at each snapshot, from the first correct learner there.
-    states: BTreeMap<Decree, Digest>,
+    states: BTreeMap<(usize, Decree), Digest>,
     /// The same for the state machine alone, while an operator may restore a backup.
     backed_up: BTreeMap<Decree, Digest>,
     /// Nodes whose state was ever corrupted.

@@ -64,7 +64,9 @@ impl World<'_> {
         }
         self.backed_up
             .extend(backed_up.map(|digest| (decree, digest)));
-        if digest.is_some_and(|digest| *self.states.entry(decree).or_insert(digest) != digest) {
+        // The next epoch begins with the same decree, but with its own nodes as clients.
+        let place = (self.nodes[node].epoch, decree);
+        if digest.is_some_and(|digest| *self.states.entry(place).or_insert(digest) != digest) {
             let what = format!(
                 "n{} has another state at {decree} than an earlier learner",
                 node.0

@@ -85,6 +85,10 @@ impl World<'_> {
                     Err("--trust-votes takes a wrong signature without a warning".into())
                 }
                 Err(why) if why.contains(&*false_one.to_string_lossy()) => Ok("lying backup named"),
+                // As a leader it has given correct nodes different values, and now it withholds its own vote.
+                Err(why) if self.had_liars() && why.contains("have different values") => {
+                    Ok("true backups named")
+                }
                 Err(why) if self.excuses(&why, correct) => continue,
                 Err(why) => {
                     Err(format!("the restore stops and does not name the liar: {why}").into())
