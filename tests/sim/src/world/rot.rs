@@ -4,6 +4,7 @@ mod sector;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use twostep_engine::__private::FileSystem;
 use twostep_engine::node::NodeError;
@@ -168,7 +169,7 @@ impl World<'_> {
         let idle = if needs_calls {
             passes
         } else {
-            self.repair_bound()
+            self.repair_bound() + self.slow_fill_bound(store)
         };
         if !(self.run_for(idle, is_mended)? || needs_calls && self.serve_until(is_mended)?) {
             return found(
@@ -177,6 +178,15 @@ impl World<'_> {
             );
         }
         self.await_repair()
+    }
+
+    /// With small allowances, the leader may fill only one decree in 80 ms (`engine/docs/gate.md`). A corrupt journal
+    /// needs a window of them, up to a checkpoint.
+    fn slow_fill_bound(&self, store: Store) -> Duration {
+        let limits = self.configuration.limits();
+        let is_paced = store == Store::Journal && self.resources.allowances.is_some();
+        let decrees = limits.window + limits.checkpoint_every;
+        Duration::from_millis(80 * decrees * u64::from(is_paced))
     }
 
     fn judge_scrub(&self, node: NodeId, store: Store, bit: &Bit) -> Result<(), Finding> {
