@@ -3,7 +3,7 @@
 //!
 //! | event | rule (protocol.md section 5.4) |
 //! |---|---|
-//! | a learner has hashed its image of `s`, a multiple of K, and its log up to `s` is durable | it signs `Snapshot(s, chain, results, root)`, and sends it to the learners |
+//! | a learner has hashed its image of `s`, a multiple of K or the base of its epoch, and its log up to `s` is durable | it signs `Snapshot(s, chain, results, root)`, and sends it to the learners |
 //! | T0/4 … T0 passed without a certificate ≥ s | it retransmits the snapshot |
 //! | f+1 learners agree | the node verifies the signatures: the snapshot is certified |
 //! | a newer certificate arrives | the node verifies it in the same way |

@@ -146,7 +146,7 @@ fn certify(decree: Decree, results: Digest, root: Digest) -> SnapshotTask {
     SnapshotTask::Certified(Box::new(certificate))
 }
 
-/// Without a snapshot, its journal would grow for as long as it lags.
+/// A learner needs certified snapshots to prune its journal.
 #[test]
 fn a_learner_that_stays_five_snapshots_behind_still_gets_new_ones() {
     let configuration = configuration();
