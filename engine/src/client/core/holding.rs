@@ -88,7 +88,7 @@ impl ClientCore {
             && self.receipts.on_confirmed(now.since(asked_at))
         {
             // Its own links are full, so early retries would make its calls slower.
-            self.hurry.on_late(now);
+            self.pause_hurry(now);
         }
     }
 }

@@ -16,6 +16,7 @@ impl ClientCore {
     /// Makes the oldest calls due, so they keep their order within a session.
     pub(super) fn hurry_calls(&mut self, now: Time) {
         let (mut due, mut hurried) = (Vec::new(), Amount::default());
+        let mut is_late = false;
         for (index, session) in self.sessions.iter_mut().enumerate() {
             for place in session.in_order(session.active) {
                 let call = &mut session.calls[place];
@@ -23,13 +24,16 @@ impl ClientCore {
                 match (call.hurried_at, has_come) {
                     (Some(_), true) => {
                         call.hurried_at = None;
-                        self.hurry.on_late(now);
+                        is_late = true;
                     }
                     (Some(_), false) => hurried.add(call.bytes().len()),
                     (None, true) => due.push((call.begun, call.seq, index, place)),
                     (None, false) => {}
                 }
             }
+        }
+        if is_late {
+            self.pause_hurry(now);
         }
         if due.len() > TRACKED_MAX {
             due.select_nth_unstable(TRACKED_MAX);
@@ -47,6 +51,20 @@ impl ClientCore {
             if call.sent == 0 && call.kind == RequestKind::Admin {
                 // The next batch of a producer would pass this one at the leader, and be refused.
                 self.pacer.hold_until(now + self.tuning.retry / 2);
+            }
+        }
+    }
+
+    /// Begins a pause. Hurried calls whose retries have not left get their ordinary time-outs back.
+    pub(super) fn pause_hurry(&mut self, now: Time) {
+        self.hurry.on_late(now);
+        let timeout = self.retry_time.wait();
+        for session in &mut self.sessions {
+            for place in session.in_order(session.active) {
+                let call = &mut session.calls[place];
+                if call.sent <= 1 && call.hurried_at.take().is_some() && !call.is_void {
+                    call.due = call.due.max(call.since + timeout);
+                }
             }
         }
     }

@@ -233,6 +233,24 @@ fn a_client_stops_hurrying_when_its_retries_fill_its_link() {
 }
 
 #[test]
+fn a_hurried_retry_does_not_leave_once_its_receipts_show_a_full_link() {
+    let mut scene = Scene::new(FAST);
+    let seq = scene.call(LARGE);
+    scene.run(600 * MS);
+    let bytes = entry(SESSION, seq, seq + 3, Outcome::Executed(b""));
+    scene.client.now = scene.links.now;
+    scene.client.receive_replies(&[0, 1], &bytes);
+    assert_eq!(scene.links.retries().count(), 1, "it is in a hurry");
+
+    scene.links.rate = SLOW * 3;
+    scene.call(LARGE);
+    scene.run(400 * MS);
+    assert_eq!(scene.links.retries().count(), 1);
+    scene.run(1000 * MS);
+    assert_eq!(scene.links.retries().count(), 2, "its time-out still holds");
+}
+
+#[test]
 fn no_liar_holds_a_large_call_back_for_longer_than_a_hurry() {
     for liar in (0..4).map(NodeId) {
         let mut scene = Scene::new(FAST);
