@@ -84,6 +84,8 @@ impl Earliest {
 pub struct Pace {
     t0: Duration,
     answers: RetryTime,
+    /// No time-out raises the wait above this.
+    backoff_max: Duration,
 }
 
 impl Pace {
@@ -92,7 +94,12 @@ impl Pace {
         Pace {
             t0,
             answers: RetryTime::new(t0 / 4, t0 / 64, t0 * 4),
+            backoff_max: t0 * 4,
         }
+    }
+
+    pub(crate) fn set_backoff_max(&mut self, backoff_max: Duration) {
+        self.backoff_max = backoff_max;
     }
 
     /// A message that was sent once, at `said`, is answered.
@@ -114,7 +121,7 @@ impl Pace {
         let most = (self.t0 / 4).saturating_mul(1 << doublings);
         self.answers
             .wait_after(times)
-            .min(most)
+            .min(most.min(self.backoff_max))
             .max(self.answers.expected())
     }
 }

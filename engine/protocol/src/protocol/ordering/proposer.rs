@@ -437,6 +437,11 @@ impl Proposer {
         self.began_above
     }
 
+    /// Time-outs alone do not put off a retransmission for longer than this.
+    pub(crate) fn set_backoff_max(&mut self, backoff_max: Duration) {
+        self.pace.set_backoff_max(backoff_max);
+    }
+
     pub fn mark_sent(&mut self, decree: Decree, now: Time) {
         if let Some(open) = self.proposals.entry_mut(decree) {
             (open.sent_at, open.resend) = (now, Resend::said(now, self.pace));

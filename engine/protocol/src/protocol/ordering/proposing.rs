@@ -266,6 +266,36 @@ mod tests {
     };
     use crate::types::{Decree, NodeId, Party, Regency, Timestamp};
 
+    #[test]
+    fn losses_do_not_make_a_leader_wait_longer_than_its_followers() {
+        let cluster = Arc::new(six(Admission::Mac).with_version(PROTOCOL_VERSION));
+        let replica = Replica::new(setup(&cluster, 0)).unwrap();
+        let mut node = TestNode::new(replica, |sent: &mut Vec<()>, effect| {
+            if let Effect::Send(_, Message::Propose { .. }) = effect {
+                sent.push(());
+            }
+        });
+        let (scope, id) = (cluster.scope(), client().public().client_id());
+        let bundle = bundle(&scope, id, [request(1)], |writer| {
+            writer.finish_mac(&scope, &tag_keys(&scope));
+        });
+        let message = Message::Submit {
+            retry: false,
+            bundle: bundle.bytes(),
+        };
+        let from = Party::Client(id);
+        node.step(Input::Message { from, message });
+        let (t0, mut sent_at) = (node.replica.member.t0(), node.now);
+        for _ in 0..400 {
+            node.step(Input::Tick);
+            if !node.take_notes().0.is_empty() {
+                sent_at = node.now;
+            }
+            assert!(node.now.since(sent_at) <= t0);
+            node.now = node.now + t0 / 20;
+        }
+    }
+
     /// Node 4 did not get the first proposal. Node 3 lies: it votes to the leader only, and
     /// acknowledges everything. So no other learner has enough votes until node 4 gets a repeat.
     #[test]

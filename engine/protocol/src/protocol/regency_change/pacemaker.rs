@@ -128,7 +128,7 @@ impl Pacemaker {
         fires
     }
 
-    fn rearm(&mut self, now: Time) {
+    pub(super) fn rearm(&mut self, now: Time) {
         self.armed_at = self.armed_at.map(|_| now);
     }
 }

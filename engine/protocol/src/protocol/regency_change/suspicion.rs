@@ -54,6 +54,8 @@ pub(crate) struct Suspicion {
     /// these. The leader is judged by this: otherwise, with f lying learners, it could serve a
     /// single correct one.
     common: Decree,
+    /// What this node had learned at the end of the last turn.
+    learned: Decree,
     /// What f+1 learners had acknowledged when the regency began.
     inherited: Decree,
     /// Whether the leader owed other work than tracked requests at the end of the last turn.
@@ -99,6 +101,7 @@ impl Suspicion {
             resend: Resend::default(),
             progress: Decree::NONE,
             common: Decree::NONE,
+            learned: Decree::NONE,
             inherited: Decree::NONE,
             owed: false,
             has_suspected: false,
@@ -249,6 +252,9 @@ impl RegencyChange {
         judge.on_learned(learned, suspicion.waiting.oldest_told(), turn);
         judge.on_proposed(std::mem::take(&mut ordering.proposed_bytes) as u64, now);
         let allowance = judge.allowance(step, turn);
+        if let Some(proposer) = &mut ordering.proposer {
+            proposer.set_backoff_max(member.t0() + judge.own_allowance());
+        }
         // Only a T0 far below the default is shorter than the pace of empty decrees.
         let for_fill = fill_time.saturating_sub(member.t0());
         let for_fill = for_fill * u32::from(suspicion.waiting.is_empty());
@@ -268,6 +274,12 @@ impl RegencyChange {
             let timed = suspicion.pacemaker.waited(now);
             suspicion.turn_around.on_progress(timed, turn);
             suspicion.pacemaker.on_progress(now, common);
+        }
+        // It catches up, so newer acknowledgements may wait behind the decrees that it has asked for.
+        let learned = std::mem::replace(&mut suspicion.learned, ordering.learned());
+        let catches_up = learned < ordering.learned() && learned < common;
+        if catches_up && member.quorums().pulls_suffice() && !member.crash_only() {
+            suspicion.pacemaker.rearm(now);
         }
         let leader = member.configuration.leader(ordering.regency);
         let abstains = turn
@@ -360,13 +372,14 @@ mod tests {
     use super::*;
     use crate::configuration::Admission;
     use crate::machine::Input;
+    use crate::machine::Replies;
     use crate::message::batch::Batch;
     use crate::message::{Message, Status};
     use crate::protocol::restart::rejoin::fill_window;
     use crate::protocol::testing::{
         Effect, TestNode, batch, bundle, client, identity, request, six,
     };
-    use crate::types::Value;
+    use crate::types::{Digest, Timestamp, Value};
 
     fn scope() -> Scope {
         six(Admission::Signed).scope()
@@ -416,6 +429,51 @@ mod tests {
         let second = vec![Refusal::SecondValue];
         assert_eq!(propose(&other), (vec![Regency(1)], second.clone()));
         assert_eq!(propose(&other), (vec![], second));
+    }
+
+    /// The newer acknowledgements of node 3 wait behind the decrees that it sends this node.
+    #[test]
+    fn a_node_that_catches_up_does_not_suspect_the_leader() {
+        let suspects = |learns: bool| {
+            let mut node = node();
+            for (from, learned) in [(0, 20), (2, 20), (3, 10)] {
+                let (learned, time) = (Decree(learned), Timestamp::NONE);
+                node.receive(from, Message::Ack { learned, time });
+            }
+            for decree in (1..=8).map(Decree) {
+                let (regency, batch) = (Regency(0), signed_batch(&client(), decree.0));
+                let value = batch.value();
+                if learns {
+                    let proposal = Message::Propose {
+                        regency,
+                        decree,
+                        value,
+                        seal: None,
+                        body: batch.body().clone(),
+                    };
+                    node.receive(0, proposal);
+                    let vote = Message::Accepted {
+                        regency,
+                        decree,
+                        value,
+                    };
+                    for from in [0, 2, 3, 4, 5] {
+                        node.receive(from, vote.clone());
+                    }
+                    node.step(Input::Executed {
+                        decree,
+                        replies: &Replies::default(),
+                        results: Digest::ZERO,
+                        imaged: false,
+                    });
+                }
+                node.step(Input::Tick);
+                node.now = node.now + node.replica.member.t0() / 2;
+            }
+            !node.take_notes().0.is_empty()
+        };
+        assert!(!suspects(true));
+        assert!(suspects(false));
     }
 
     /// The leader abstains, so the timer runs from the start.

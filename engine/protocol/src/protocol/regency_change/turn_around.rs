@@ -160,6 +160,11 @@ impl TurnAround {
         allowance(step + sending, member.t0(), member.interval())
     }
 
+    /// The part of the last allowance that this node's own steps explain.
+    pub fn own_allowance(&self) -> Duration {
+        self.own_allowance
+    }
+
     /// Notes what has waited for more than T0. Returns whether that happens too often.
     pub fn waits_stay_long(
         &mut self,
