@@ -22,17 +22,16 @@ use std::time::Duration;
 use tracing::{info, warn};
 use twostep_net::pool::Pool;
 
-use super::patient_folder::PatientFolder;
+use super::folders::open_folder;
 use super::restoration::Restoration;
 use crate::configuration::Configuration;
-use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
+use crate::disk::faults::DiskFaultHandle;
 use crate::disk::file_system;
 use crate::disk::folder::{DiskFolder, Folder};
-use crate::disk::scrub_budget::ScrubBudget;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::execution::snapshot::{SnapshotManager, chunk_bytes};
-use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
+use crate::execution::state_machine::{StateMachine, TroubleKind};
 use crate::journal::damage::Tolerance;
 use crate::journal::record::ReadContext;
 use crate::journal::skipped::Resumption;
@@ -41,9 +40,7 @@ use crate::message::batch::Batch;
 use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
-use crate::node::observe::stall::Stall;
 use crate::node::order::{History, KeptOrder};
-use crate::node::setup::config::NodeConfig;
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
@@ -51,11 +48,9 @@ use crate::platform;
 use crate::protocol::{DiskHistory, RestoreError, Setup};
 use crate::types::{Decree, Digest, NodeId};
 
+pub use super::folders::{SNAPSHOTS_FOLDER, STATE_FOLDER};
+pub use super::state_place::StatePlace;
 pub use crate::node::setup::cluster::JOURNAL_FOLDER;
-/// The folder of the snapshots in a node's folder.
-pub const SNAPSHOTS_FOLDER: &str = "snapshots";
-/// The folder of a state machine that keeps its state on disk, in a node's folder.
-pub const STATE_FOLDER: &str = "state";
 
 /// How often a long start logs its progress.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -403,68 +398,6 @@ fn install_newest<S: StateMachine>(
     }))
 }
 
-/// A folder in the node's folder where a state machine may keep its state. No other process uses
-/// it.
-#[derive(Debug)]
-pub struct StatePlace {
-    path: PathBuf,
-    faults: Option<DiskFaultHandle>,
-    #[cfg_attr(not(feature = "store"), expect(dead_code, reason = "for the store"))]
-    pub(crate) scrub: Arc<ScrubBudget>,
-    /// The memory that the state machine may use as a cache.
-    pub cache_bytes: usize,
-    /// For a state machine that may have to wait.
-    pub stall: Stall,
-}
-
-impl StatePlace {
-    pub(crate) fn new(
-        config: &NodeConfig,
-        faults: Option<&DiskFaultHandle>,
-        stall: Stall,
-    ) -> StatePlace {
-        StatePlace {
-            path: config.folder.join(STATE_FOLDER),
-            faults: faults.map(DiskFaultHandle::scratch),
-            scrub: Arc::clone(&config.scrub),
-            cache_bytes: config
-                .options
-                .in_epoch(&config.cluster.configuration, config.memory)
-                .state_cache_bytes,
-            stall,
-        }
-    }
-
-    /// Opens the folder, and makes it if it does not exist. Its files need not survive the process:
-    /// the node restores the state from snapshots and the journal. While the node runs, a write to a
-    /// full disk waits for room.
-    pub fn folder(&self) -> Result<Arc<dyn Folder>, StateTrouble> {
-        let folder = open_folder(&self.path, self.faults.as_ref());
-        let below = folder.map_err(|why| StateTrouble {
-            kind: TroubleKind::Failing,
-            what: "cannot open the folder of the state".to_owned(),
-            why: why.to_string(),
-        })?;
-        let stall = self.stall.clone();
-        Ok(Arc::new(PatientFolder { below, stall }))
-    }
-}
-
-fn open_folder(
-    path: &Path,
-    faults: Option<&DiskFaultHandle>,
-) -> Result<Arc<dyn Folder>, JournalError> {
-    let files = DiskFolder::create(path).map_err(|source| JournalError::Io {
-        path: path.to_owned(),
-        doing: "open",
-        source,
-    })?;
-    Ok(match faults {
-        Some(handle) => FaultyFolder::new(files, handle.clone()),
-        None => files,
-    })
-}
-
 /// Makes a journal. Fails if there is one already. `born`: the node has promised nothing that the journal lacks.
 pub fn create_journal(
     folder: &Path,
@@ -527,7 +460,7 @@ fn shape(configuration: &Configuration, node: NodeId, options: &NodeOptions) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::faults::DiskFaults;
+    use crate::disk::faults::{DiskFaults, FaultyFolder};
     use crate::disk::memory::MemoryFolder;
     use crate::execution::snapshot::folder_store::tests::{
         configuration, manager, with_a_snapshot,
