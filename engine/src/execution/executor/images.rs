@@ -45,6 +45,7 @@ impl<S: StateMachine> Executor<S> {
     pub(crate) fn image_base(&mut self) -> bool {
         let is_base = self.schedule.is_base(self.executed);
         if is_base {
+            self.undo_tentative();
             let state = self.checked_snapshot();
             self.image = Some(self.image_with(state));
         }

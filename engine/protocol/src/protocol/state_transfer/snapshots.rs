@@ -187,6 +187,8 @@ impl Snapshots {
             return;
         };
         let snapshot = Snapshot { root, ..executed };
+        // The host makes the base image again if it cannot store its certificate.
+        self.own.retain(|own| own.decree != decree);
         push_bounded(&mut self.own, snapshot, self.own_max, self.opening);
         if decree > self.certification.decree() {
             let member = turn.member;

@@ -1,7 +1,11 @@
 //! Tentative execution changes only when replies arrive, never their content.
 
+use std::sync::Arc;
+
 use super::*;
+use crate::configuration::{Origin, PROTOCOL_VERSION, Successor};
 use crate::execution::state_machine::Undo;
+use crate::types::NodeId;
 
 /// What an executor is asked to execute before a decree is decided.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +72,32 @@ fn opened(configuration: &Configuration) -> Executor<KeyValue> {
     let opens = batch(configuration, &[(ALICE, &[open(7)]), (BOB, &[open(7)])]);
     executor.execute(Decree(1), &opens);
     executor
+}
+
+/// The host asks for that image again if its write has failed.
+#[test]
+fn the_image_of_an_epochs_base_has_no_undecided_call() {
+    let first = configuration(Limits::default()).with_version(PROTOCOL_VERSION);
+    let addresses = vec!["127.0.0.1:1".to_owned(); first.members().len()];
+    let successor = Successor::of(&first, addresses, NodeId(0)).to_bytes();
+    let origin = Origin {
+        decree: Decree(first.limits().checkpoint_every),
+        chain: Digest::ZERO,
+    };
+    let second = first.succeed(&successor, origin, Arc::default()).unwrap();
+    let mut executor = opened(&first);
+    while executor.executed() < origin.decree {
+        executor.execute(executor.executed().next(), &Batch::noop(&first.scope()));
+    }
+    executor.enter(&second, None);
+    let image_base = |executor: &mut Executor<KeyValue>| {
+        assert!(executor.image_base());
+        bytes_of(executor.take_image().unwrap())
+    };
+    let before = image_base(&mut executor);
+    let undecided = batch(&second, &[(ALICE, &[call(id(1, 0), 1, &increment(1))])]);
+    assert!(ask(&mut executor, origin.decree.0 + 1, &undecided).is_some());
+    assert_eq!(image_base(&mut executor), before);
 }
 
 proptest! {
