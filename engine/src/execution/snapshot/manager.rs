@@ -48,7 +48,7 @@ pub struct SnapshotManager {
     opening: OpeningSnapshots,
     store: Box<dyn Store>,
     imaging: Option<Imaging>,
-    /// The images that open the epoch, and the newest one. Ascending by decree.
+    /// The images that open the epoch, that of the oldest awaited certificate, and the newest one. Ascending by decree.
     waiting: VecDeque<Image>,
     /// Ascending by decree.
     kept: Vec<KeptSnapshot>,
@@ -138,8 +138,10 @@ impl SnapshotManager {
             return;
         }
         let opening = self.opening;
-        let is_replaced =
-            |old: &mut Image| old.decree() >= decree || !opening.contains(old.decree());
+        // A learner that lags and skips images would never read one whose certificate it has.
+        let awaited = self.awaited.front().map(|it| it.snapshot.decree);
+        let stays = |old: Decree| opening.contains(old) || awaited == Some(old);
+        let is_replaced = |old: &mut Image| old.decree() >= decree || !stays(old.decree());
         while let Some(old) = self.waiting.pop_back_if(is_replaced) {
             let decree = old.decree();
             self.report(SnapshotOutcome::Failed { decree });

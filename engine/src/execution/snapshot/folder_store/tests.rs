@@ -148,7 +148,20 @@ fn certify(decree: Decree, results: Digest, root: Digest) -> SnapshotTask {
 
 /// A learner needs certified snapshots to prune its journal.
 #[test]
-fn a_learner_that_stays_five_snapshots_behind_still_gets_new_ones() {
+fn a_learner_that_stays_behind_still_gets_new_snapshots() {
+    for (lag, rounds_per_image) in (1..=5).flat_map(|lag| [1, 2, 3].map(|rounds| (lag, rounds))) {
+        let newest = newest_of_laggard(lag, rounds_per_image);
+        // It waits for its lag twice: from one usable certificate to the next, and until it reaches that.
+        let oldest = u64::from(100 - 2 * lag - 4 * rounds_per_image);
+        assert!(
+            newest >= Some(Decree(4 * oldest)),
+            "{lag}, {rounds_per_image}: {newest:?}"
+        );
+    }
+}
+
+/// The others certify a snapshot in each of 100 rounds. Returns the newest one that the laggard holds then.
+fn newest_of_laggard(lag: u32, rounds_per_image: u32) -> Option<Decree> {
     let configuration = configuration();
     let noop = Batch::noop(&configuration.scope());
     let [mut ahead, mut behind] = [(); 2].map(|()| {
@@ -160,23 +173,31 @@ fn a_learner_that_stays_five_snapshots_behind_still_gets_new_ones() {
             executor.execute(executor.executed().next(), &noop);
         }
         manager.image(executor.take_image().expect("a multiple of S"));
-        while manager.has_work() {
+    };
+    let finish_image = |manager: &mut SnapshotManager| {
+        let decree = manager.begin_image();
+        while decree.is_some() && manager.begin_image() == decree {
             manager.work();
         }
     };
-    for round in 0..30 {
+    for round in 0..100 {
         next_snapshot(&mut ahead);
+        finish_image(&mut ahead.1);
         let Some(SnapshotManagerOutcome::Report(SnapshotOutcome::Imaged { decree, root })) =
             ahead.1.outcome()
         else {
             panic!("the manager makes an image");
         };
         behind.1.perform(certify(decree, ahead.0.results(), root));
-        if round >= 5 {
+        if round >= lag {
             next_snapshot(&mut behind);
         }
+        if round % rounds_per_image == 0 {
+            finish_image(&mut behind.1);
+        }
+        behind.1.begin_image();
     }
-    assert!(behind.1.newest_decree() > Some(Decree(4 * 15)));
+    behind.1.newest_decree()
 }
 
 #[test]
