@@ -37,8 +37,10 @@ pub(super) struct Receipts {
     confirmed: Vec<Option<Time>>,
     /// The numbers of the questions, with their times. Both ascend.
     questions: VecDeque<(u64, Time)>,
-    /// How long the receipts of all but f nodes have lately taken.
-    delays: VecDeque<Duration>,
+    /// By node: how long its receipts have lately taken.
+    delays: Vec<VecDeque<Duration>>,
+    /// The nodes whose newest receipts have waited in a long queue.
+    queued: NodeSet,
     /// The bytes of recent retries that no question has followed, and when the last one left.
     retried: (usize, Time),
     /// When the newest large amount of retries left.
@@ -55,7 +57,8 @@ impl Receipts {
             f: configuration.f(),
             confirmed: vec![None; configuration.members().len()],
             questions: VecDeque::new(),
-            delays: VecDeque::new(),
+            delays: vec![VecDeque::new(); configuration.members().len()],
+            queued: NodeSet::EMPTY,
             retried: (0, Time(0)),
             flooded_at: None,
             large_reply_at: None,
@@ -112,26 +115,30 @@ impl Receipts {
         self.questions.push_back((number, now));
     }
 
-    /// Returns whether this answer of an acceptor is a new receipt.
-    pub fn on_answer(&mut self, node: NodeId, number: u64) -> bool {
-        let Ok(place) = self.questions.binary_search_by_key(&number, |it| it.0) else {
-            return false;
-        };
-        let asked_at = Some(self.questions[place].1);
+    /// If this answer of an acceptor is a new receipt, returns when its question left.
+    pub fn on_answer(&mut self, node: NodeId, number: u64) -> Option<Time> {
+        let place = self.questions.binary_search_by_key(&number, |it| it.0);
+        let asked_at = Some(self.questions[place.ok()?].1);
         let confirmed = &mut self.confirmed[usize::from(node.0)];
         let is_new = *confirmed < asked_at;
         *confirmed = asked_at.max(*confirmed);
-        is_new
+        asked_at.filter(|_| is_new)
     }
 
-    /// The receipts of all but f nodes took this long. Returns whether they have waited in a long queue.
-    pub fn on_confirmed(&mut self, took: Duration) -> bool {
-        if self.delays.len() == DELAYS_MAX {
-            self.delays.pop_front();
+    /// A new receipt took this long. Returns whether it has waited in a long queue, as have those of f other
+    /// nodes. Each node is compared with itself, so a silent liar cannot make a distant one look queued.
+    pub fn shows_queue(&mut self, node: NodeId, took: Duration) -> bool {
+        let delays = &mut self.delays[usize::from(node.0)];
+        if delays.len() == DELAYS_MAX {
+            delays.pop_front();
         }
-        self.delays.push_back(took);
-        let mut delays = self.delays.iter();
-        delays.any(|delay| took > *delay + self.retry / 4)
+        delays.push_back(took);
+        if delays.iter().all(|delay| took <= *delay + self.retry / 4) {
+            self.queued.remove(node);
+            return false;
+        }
+        self.queued.insert(node);
+        self.queued.len() > self.f
     }
 
     /// Retries of this length have left. Returns whether later ones wait for their receipts.

@@ -116,7 +116,7 @@ impl Pace {
     /// How long to wait after this many retransmissions.
     pub fn wait(&self, times: u32) -> Duration {
         // Answers that were late say nothing about the time that they take. So each time-out allows
-        // the next wait to be longer, up to 4·T0.
+        // the next wait to be longer, up to 4·T0 or `backoff_max`.
         let doublings = (times.min(2) + self.answers.timeouts()).min(4);
         let most = (self.t0 / 4).saturating_mul(1 << doublings);
         self.answers

@@ -75,18 +75,13 @@ impl ClientCore {
     }
 
     pub(super) fn on_receipt(&mut self, from: NodeId, number: u64, now: Time) {
-        let linked = self.linked(self.contacts);
-        let before = self.receipts.confirmed_by(linked);
-        if !self.receipts.on_answer(from, number) {
+        let Some(asked_at) = self.receipts.on_answer(from, number) else {
             return;
-        }
+        };
         if self.awaits_receipts {
             self.sweep_at = Some(now);
         }
-        let confirmed = self.receipts.confirmed_by(linked);
-        if let Some(asked_at) = confirmed.filter(|_| confirmed > before)
-            && self.receipts.on_confirmed(now.since(asked_at))
-        {
+        if self.receipts.shows_queue(from, now.since(asked_at)) {
             // Its own links are full, so early retries would make its calls slower.
             self.pause_hurry(now);
         }

@@ -23,7 +23,8 @@ impl ClientCore {
                 let has_come = next_step(call, &self.hurry, now).is_some_and(|at| at <= now);
                 match (call.hurried_at, has_come) {
                     (Some(_), true) => {
-                        call.hurried_at = None;
+                        // The pause takes care of one whose retry has not left.
+                        call.hurried_at.take_if(|_| call.sent > 1);
                         is_late = true;
                     }
                     (Some(_), false) => hurried.add(call.bytes().len()),

@@ -6,6 +6,7 @@ use super::*;
 
 const MS: Duration = Duration::from_millis(1);
 const ONE_WAY: Duration = Duration::from_millis(10);
+const DETOUR: Duration = Duration::from_millis(80);
 const NODES: usize = 4;
 const LARGE: usize = 100_000;
 const REPLY: usize = 60_000;
@@ -40,6 +41,8 @@ struct Links {
     submitted: Vec<Submitted>,
     /// These nodes give no receipts.
     silent: NodeSet,
+    /// The receipts of these nodes take [`DETOUR`] longer.
+    distant: NodeSet,
     ended: usize,
 }
 
@@ -52,7 +55,9 @@ impl Links {
     }
 
     fn schedule(&mut self, direction: usize, bytes: usize, due: Due) {
-        let at = self.carry(direction, bytes);
+        let is_distant =
+            matches!(due, Due::Receipt(node, _) if self.distant.contains(NodeId(node)));
+        let at = self.carry(direction, bytes) + DETOUR * u32::from(is_distant);
         self.events += 1;
         self.due.insert((at, self.events), due);
     }
@@ -232,16 +237,31 @@ fn a_client_stops_hurrying_when_its_retries_fill_its_link() {
     assert!(retries <= 6, "{retries}");
 }
 
-#[test]
-fn a_hurried_retry_does_not_leave_once_its_receipts_show_a_full_link() {
+/// Its first large call was slow, and was retried.
+fn in_a_hurry(distant: NodeSet) -> Scene {
     let mut scene = Scene::new(FAST);
+    scene.links.distant = distant;
     let seq = scene.call(LARGE);
     scene.run(600 * MS);
     let bytes = entry(SESSION, seq, seq + 3, Outcome::Executed(b""));
     scene.client.now = scene.links.now;
     scene.client.receive_replies(&[0, 1], &bytes);
-    assert_eq!(scene.links.retries().count(), 1, "it is in a hurry");
+    assert_eq!(scene.links.retries().count(), 1);
+    scene
+}
 
+#[test]
+fn a_leader_that_withholds_its_receipt_does_not_make_a_distant_node_look_like_a_full_link() {
+    let mut scene = in_a_hurry(NodeSet::one(NodeId(3)));
+    scene.links.silent = NodeSet::one(NodeId(0));
+    scene.call(LARGE);
+    scene.run(400 * MS);
+    assert_eq!(scene.links.retries().count(), 2);
+}
+
+#[test]
+fn a_hurried_retry_does_not_leave_once_its_receipts_show_a_full_link() {
+    let mut scene = in_a_hurry(NodeSet::EMPTY);
     scene.links.rate = SLOW * 3;
     scene.call(LARGE);
     scene.run(400 * MS);
