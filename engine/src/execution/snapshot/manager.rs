@@ -129,8 +129,9 @@ impl SnapshotManager {
         self.unreadable.take().map_or(Ok(self), Err)
     }
 
-    /// Takes an image to be read. It replaces one that waits, unless that opens the epoch: snapshots
-    /// are due too often for the state. All learners keep the newest one, so they agree on it when the order pauses.
+    /// Takes an image to be read. It replaces one that waits, unless that opens the epoch or has the oldest
+    /// awaited certificate: snapshots are due too often for the state.
+    /// All learners keep the newest one, so they agree on it when the order pauses.
     pub fn image(&mut self, image: Image) {
         let decree = image.decree();
         if self.find(decree).is_some_and(KeptSnapshot::is_certified) {
@@ -319,6 +320,11 @@ impl SnapshotManager {
         let snapshot = certificate.snapshot;
         let decree = snapshot.decree;
         let Some(at) = self.kept.iter().position(|kept| kept.decree == decree) else {
+            // That of a skipped image would take the place of the one that this node needs.
+            let reading = self.imaging.as_ref().map(|it| it.image.decree());
+            if Some(decree) < reading {
+                return;
+            }
             if self.awaited.len() == AWAITED_MAX {
                 self.awaited.pop_back();
             }

@@ -26,7 +26,8 @@
 //!
 //! *Cost.* While the manager reads an image, execution copies each page before it changes it. A
 //! node reads and hashes images on a separate thread. *Bounds.* The manager reads one image, lets
-//! the newest one wait, and drops others. It stores at most two certified snapshots, one more for each
+//! the newest one and that of the oldest awaited certificate wait, and drops others.
+//! It stores at most two certified snapshots, one more for each
 //! other learner, `apart_max` uncertified snapshots, and one that it is receiving. The two
 //! snapshots that open an epoch come on top, until a newer one is certified.
 

@@ -147,7 +147,7 @@ impl Snapshots {
             results: checkpoint.results,
             root: Digest::ZERO,
         };
-        // The host reads one image while the next one waits.
+        // The host reads one image while up to two others wait.
         push_bounded(&mut self.open, snapshot, self.own_max + 2, self.opening);
     }
 

@@ -150,7 +150,7 @@ fn certify(decree: Decree, results: Digest, root: Digest) -> SnapshotTask {
 #[test]
 fn a_learner_that_stays_behind_still_gets_new_snapshots() {
     for (lag, rounds_per_image) in (1..=5).flat_map(|lag| [1, 2, 3].map(|rounds| (lag, rounds))) {
-        let newest = newest_of_laggard(lag, rounds_per_image);
+        let newest = newest_of_laggard(lag, 0, rounds_per_image);
         // It waits for its lag twice: from one usable certificate to the next, and until it reaches that.
         let oldest = u64::from(100 - 2 * lag - 4 * rounds_per_image);
         assert!(
@@ -160,8 +160,21 @@ fn a_learner_that_stays_behind_still_gets_new_snapshots() {
     }
 }
 
-/// The others certify a snapshot in each of 100 rounds. Returns the newest one that the laggard holds then.
-fn newest_of_laggard(lag: u32, rounds_per_image: u32) -> Option<Decree> {
+#[test]
+fn certificates_of_skipped_images_do_not_crowd_out_that_of_the_image_being_read() {
+    for (delay, rounds_per_image) in (1..=3).flat_map(|delay| (3..=6).map(move |it| (delay, it))) {
+        let newest = newest_of_laggard(0, delay, rounds_per_image);
+        let oldest = u64::from(100 - delay - 4 * rounds_per_image);
+        assert!(
+            newest >= Some(Decree(4 * oldest)),
+            "{delay}, {rounds_per_image}: {newest:?}"
+        );
+    }
+}
+
+/// The others make a snapshot in each of 100 rounds, and certify it `delay` rounds later. Returns the newest
+/// one that the laggard holds then.
+fn newest_of_laggard(lag: u32, delay: u32, rounds_per_image: u32) -> Option<Decree> {
     let configuration = configuration();
     let noop = Batch::noop(&configuration.scope());
     let [mut ahead, mut behind] = [(); 2].map(|()| {
@@ -180,6 +193,7 @@ fn newest_of_laggard(lag: u32, rounds_per_image: u32) -> Option<Decree> {
             manager.work();
         }
     };
+    let mut certificates = Vec::new();
     for round in 0..100 {
         next_snapshot(&mut ahead);
         finish_image(&mut ahead.1);
@@ -188,7 +202,10 @@ fn newest_of_laggard(lag: u32, rounds_per_image: u32) -> Option<Decree> {
         else {
             panic!("the manager makes an image");
         };
-        behind.1.perform(certify(decree, ahead.0.results(), root));
+        certificates.push(certify(decree, ahead.0.results(), root));
+        if round >= delay {
+            behind.1.perform(certificates.remove(0));
+        }
         if round >= lag {
             next_snapshot(&mut behind);
         }
