@@ -39,8 +39,8 @@ pub(super) struct Receipts {
     questions: VecDeque<(u64, Time)>,
     /// By node: how long its receipts have lately taken.
     delays: Vec<VecDeque<Duration>>,
-    /// The nodes whose newest receipts have waited in a long queue.
-    queued: NodeSet,
+    /// By node: when its newest receipt came, if that has waited in a long queue.
+    queued: Vec<Option<Time>>,
     /// The bytes of recent retries that no question has followed, and when the last one left.
     retried: (usize, Time),
     /// When the newest large amount of retries left.
@@ -58,7 +58,7 @@ impl Receipts {
             confirmed: vec![None; configuration.members().len()],
             questions: VecDeque::new(),
             delays: vec![VecDeque::new(); configuration.members().len()],
-            queued: NodeSet::EMPTY,
+            queued: vec![None; configuration.members().len()],
             retried: (0, Time(0)),
             flooded_at: None,
             large_reply_at: None,
@@ -125,20 +125,20 @@ impl Receipts {
         asked_at.filter(|_| is_new)
     }
 
-    /// A new receipt took this long. Returns whether it has waited in a long queue, as have those of f other
-    /// nodes. Each node is compared with itself, so a silent liar cannot make a distant one look queued.
-    pub fn shows_queue(&mut self, node: NodeId, took: Duration) -> bool {
+    /// Takes a new receipt. Returns whether it has waited in a long queue, as have those of f other nodes
+    /// just now. Each node is compared with itself, so a silent liar cannot make a distant one look queued.
+    pub fn shows_queue(&mut self, node: NodeId, asked_at: Time, now: Time) -> bool {
+        let took = now.since(asked_at);
         let delays = &mut self.delays[usize::from(node.0)];
         if delays.len() == DELAYS_MAX {
             delays.pop_front();
         }
         delays.push_back(took);
-        if delays.iter().all(|delay| took <= *delay + self.retry / 4) {
-            self.queued.remove(node);
-            return false;
-        }
-        self.queued.insert(node);
-        self.queued.len() > self.f
+        let has_waited = delays.iter().any(|delay| took > *delay + self.retry / 4);
+        self.queued[usize::from(node.0)] = has_waited.then_some(now);
+        // A liar could add a receipt that it has withheld to one that was slow long ago.
+        let queued = self.queued.iter().flatten();
+        has_waited && queued.filter(|at| now.since(**at) <= self.retry).count() > self.f
     }
 
     /// Retries of this length have left. Returns whether later ones wait for their receipts.

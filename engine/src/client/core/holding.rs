@@ -81,7 +81,7 @@ impl ClientCore {
         if self.awaits_receipts {
             self.sweep_at = Some(now);
         }
-        if self.receipts.shows_queue(from, now.since(asked_at)) {
+        if self.receipts.shows_queue(from, asked_at, now) {
             // Its own links are full, so early retries would make its calls slower.
             self.pause_hurry(now);
         }

@@ -41,6 +41,8 @@ struct Links {
     submitted: Vec<Submitted>,
     /// These nodes give no receipts.
     silent: NodeSet,
+    /// The numbers of all questions.
+    asked: Vec<u64>,
     /// The receipts of these nodes take [`DETOUR`] longer.
     distant: NodeSet,
     ended: usize,
@@ -81,6 +83,7 @@ impl ClientEffects for Links {
                 self.carry(0, bundle.len() * to.len());
             }
             Message::AskFrontier { number } => {
+                self.asked.push(number);
                 for node in to.minus(self.silent).iter() {
                     self.schedule(0, 0, Due::Question(node.0, number));
                 }
@@ -129,6 +132,12 @@ impl Scene {
     fn call(&mut self, bytes: usize) -> u64 {
         self.client.now = self.links.now;
         self.client.call(&vec![7; bytes], 0)
+    }
+
+    fn answer(&mut self, seq: u64) {
+        let bytes = entry(SESSION, seq, seq + 3, Outcome::Executed(b""));
+        self.client.now = self.links.now;
+        self.client.receive_replies(&[0, 1], &bytes);
     }
 
     fn run(&mut self, lasting: Duration) {
@@ -243,9 +252,7 @@ fn in_a_hurry(distant: NodeSet) -> Scene {
     scene.links.distant = distant;
     let seq = scene.call(LARGE);
     scene.run(600 * MS);
-    let bytes = entry(SESSION, seq, seq + 3, Outcome::Executed(b""));
-    scene.client.now = scene.links.now;
-    scene.client.receive_replies(&[0, 1], &bytes);
+    scene.answer(seq);
     assert_eq!(scene.links.retries().count(), 1);
     scene
 }
@@ -257,6 +264,24 @@ fn a_leader_that_withholds_its_receipt_does_not_make_a_distant_node_look_like_a_
     scene.call(LARGE);
     scene.run(400 * MS);
     assert_eq!(scene.links.retries().count(), 2);
+}
+
+#[test]
+fn a_withheld_receipt_does_not_combine_with_a_slow_one_of_the_past() {
+    let mut scene = in_a_hurry(NodeSet::EMPTY);
+    scene.links.silent = NodeSet::one(NodeId(0));
+    scene.links.distant = NodeSet::one(NodeId(3));
+    let seq = scene.call(LARGE);
+    scene.run(400 * MS);
+    scene.answer(seq);
+    scene.run(1000 * MS);
+    let number = *scene.links.asked.last().unwrap();
+    scene.links.schedule(1, 0, Due::Receipt(0, number));
+    scene.run(100 * MS);
+    assert_eq!(scene.links.retries().count(), 2);
+    scene.call(1);
+    scene.run(300 * MS);
+    assert_eq!(scene.links.retries().count(), 3);
 }
 
 #[test]
