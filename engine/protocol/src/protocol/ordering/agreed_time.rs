@@ -144,7 +144,7 @@ impl AgreedTime {
     /// Whether the state machine has waited for a decree for more than D. Its state then holds what has
     /// run out.
     pub fn is_overdue(&self, now: Time) -> bool {
-        let overdue = |wake: Timestamp| wake + self.error_max < self.clocks.own(now);
+        let overdue = |wake: Timestamp| wake + self.error_max < self.clocks.for_expiry(now);
         self.own_wake.is_some_and(overdue)
     }
 
@@ -281,6 +281,11 @@ mod tests {
             self.agreed.on_status(NodeId(node), &status, self.now, with);
         }
 
+        fn set(&mut self, clock: Timestamp) {
+            let member = &self.node.replica.member;
+            self.agreed.clocks.set(clock, self.now, member, &Standard);
+        }
+
         /// The first `count` nodes say that they learned this decree, which has this time.
         fn all_hear(&mut self, count: u16, learned: u64, time: Timestamp) {
             let clock = NOON + (self.now - Time(0));
@@ -335,24 +340,58 @@ mod tests {
         let (hour, little) = (SECOND * 3600, Duration::from_millis(2));
         for after in [false, true] {
             let mut judge = Judge::of(four_lean());
-            let set = |judge: &mut Judge, clock| {
-                let member = &judge.node.replica.member;
-                judge.agreed.clocks.set(clock, judge.now, member, &Standard);
-            };
-            set(&mut judge, NOON);
+            judge.set(NOON);
             (0..4).for_each(|node| judge.hear(node, NOON, 0, Timestamp::NONE));
             if !after {
-                set(&mut judge, NOON - little);
+                judge.set(NOON - little);
             }
             judge.now = judge.now + hour;
             judge.hear(0, NOON + hour, 0, Timestamp::NONE);
             if after {
-                set(&mut judge, NOON + hour - little);
+                judge.set(NOON + hour - little);
             }
-            set(&mut judge, NOON);
+            judge.set(NOON);
             let shown = judge.agreed.clocks.own(judge.now);
             assert!(shown <= NOON + little, "{shown:?}, {after}");
         }
+    }
+
+    /// All clocks were set back by an hour.
+    #[test]
+    fn a_kept_time_goes_on_at_half_speed_but_not_with_a_jump_of_the_timers() {
+        let hour = SECOND * 3600;
+        let mut judge = Judge::of(four_lean());
+        judge.set(NOON);
+        (0..4).for_each(|node| judge.hear(node, NOON, 0, Timestamp::NONE));
+        judge.set(NOON - hour);
+        judge.now = judge.now + hour * 10;
+        judge.hear(0, NOON + hour * 9, 0, Timestamp::NONE);
+        judge.set(NOON - hour);
+        let interval = judge.node.replica.member.interval();
+        let shown = judge.agreed.clocks.own(judge.now);
+        assert!((NOON..=NOON + interval * 2).contains(&shown), "{shown:?}");
+        for _ in 0..10 {
+            judge.now = judge.now + interval * 2;
+            judge.hear(0, shown, 0, Timestamp::NONE);
+        }
+        assert_eq!(judge.agreed.clocks.own(judge.now), shown + interval * 10);
+    }
+
+    /// Two clocks were far ahead for a moment, and only node 0 has kept that time.
+    #[test]
+    fn a_time_that_one_node_keeps_makes_no_state_overdue() {
+        let mut judge = Judge::of(four_lean());
+        judge.set(NOON + YEAR);
+        for (node, clock) in (0..).zip([NOON + YEAR, NOON + YEAR, NOON, NOON]) {
+            judge.hear(node, clock, 0, Timestamp::NONE);
+        }
+        judge.set(NOON);
+        assert_eq!(judge.agreed.clocks.own(judge.now), NOON + YEAR);
+        judge.hear(1, NOON, 0, Timestamp::NONE);
+        judge.agreed.own_wake = Some(NOON + SECOND * 60);
+        assert!(!judge.agreed.is_overdue(judge.now));
+        (1..4).for_each(|node| judge.hear(node, NOON + YEAR, 0, Timestamp::NONE));
+        assert!(judge.agreed.is_overdue(judge.now), "all have kept it");
     }
 
     /// Node 1 lies, and the clock of node 0 is wrong.

@@ -48,7 +48,7 @@ pub(crate) struct Clocks {
 struct Kept {
     time: Timestamp,
     since: Time,
-    /// The time advances by at most this much, even if `now` jumps. Then the wall clock has caught up.
+    /// The time advances by at most this much. Then the wall clock has caught up.
     lead: Duration,
 }
 
@@ -91,7 +91,7 @@ impl Clocks {
     pub fn set(&mut self, clock: Timestamp, now: Time, member: &Member, rules: &dyn Rules) {
         if member.is_lean() {
             let shown = rules.kept_clock(self.own.unwrap_or(0), self.reached(now, member));
-            let kept = self.kept.shows(now).max(at(now, shown)).max(self.least);
+            let kept = self.kept_time(now).max(at(now, shown)).max(self.least);
             self.kept = Kept::new(kept, clock, now);
         }
         self.own = Some(ahead(clock, now));
@@ -123,13 +123,20 @@ impl Clocks {
 
     /// The clock of this node.
     pub fn own(&self, now: Time) -> Timestamp {
-        self.wall_clock(now).max(self.kept.shows(now))
+        self.wall_clock(now).max(self.kept_time(now))
+    }
+
+    /// The clock by which keys have run out. A kept time counts only as far as new values follow it.
+    pub fn for_expiry(&self, now: Time) -> Timestamp {
+        let kept = self.kept_time(now);
+        let kept = self.chosen(now).map_or(kept, |chosen| kept.min(chosen));
+        self.wall_clock(now).max(kept)
     }
 
     /// Mode `lean`: the kept time, or the time of f+1 clocks if that is later. The chosen time
     /// never exceeds it.
     pub fn confirmed(&self, now: Time) -> Timestamp {
-        self.kept.shows(now).max(at(now, self.reached))
+        self.kept_time(now).max(at(now, self.reached))
     }
 
     /// The time for a new value. None while this node knows fewer than n − f clocks.
@@ -164,8 +171,10 @@ impl Clocks {
         (self.reached, self.heard_at) = (self.reached(now, member), now);
         self.note(node, ahead(clock, now), now, member.interval());
         let (quorums, patience) = (member.quorums(), member.interval() * CLOCK_INTERVALS);
-        if std::mem::replace(&mut self.chosen_until, now + patience) < now {
+        let silent_since = std::mem::replace(&mut self.chosen_until, now + patience);
+        if silent_since < now {
             self.settled = Err(None);
+            self.kept.since = self.kept.since + now.since(silent_since.max(self.kept.since));
         }
         let acceptors = member.acceptors().iter();
         let heard = acceptors.filter_map(|node| self.peers[usize::from(node.0)]);
@@ -234,6 +243,11 @@ impl Clocks {
 
     fn wall_clock(&self, now: Time) -> Timestamp {
         at(now, self.own.unwrap_or(0))
+    }
+
+    /// It stands still in a long silence, which may be a jump of `now`.
+    fn kept_time(&self, now: Time) -> Timestamp {
+        self.kept.shows(now.min(self.chosen_until))
     }
 
     /// A long silence, in which the node did not even hear itself, may be a jump of `now`. No other clock
