@@ -397,11 +397,27 @@ impl World<'_> {
         }
         self.trace.event(TraceEvent::Fault, node, b"crash");
         self.trace.line(|| format!("n{} stops ({fate:?})", node.0));
+        let restart_after = restart_after.map(|after| after.min(self.pause_max(node)));
         self.crash(node, fate);
         if let Some(after) = restart_after {
             self.restarting += 1;
             self.queue
                 .push(self.now + after, ScheduledEvent::Restart(node));
+        }
+    }
+
+    /// With 2f+1 learners, one that misses the end of an epoch counts among the f (epochs.md). The others
+    /// wait 16·T0 for it, and a measured T0 may be shorter than the one from which its pause was drawn.
+    fn pause_max(&self, node: NodeId) -> Duration {
+        let must_return = self.scenario.few_learners
+            && self.configuration.learners().contains(node)
+            && self.changes()
+            && !self.tolerates_one_more(node);
+        let (shortest, _) = self.scenario.tuning.t0_bounds();
+        if must_return && self.scenario.tuning.measures_t0 {
+            shortest * 12
+        } else {
+            Duration::MAX
         }
     }
 
