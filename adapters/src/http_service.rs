@@ -222,7 +222,10 @@ impl Handler for Front {
 }
 
 async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static str, Problem> {
-    service.newest().await.ok_or_else(Problem::cut_off)?;
+    let order = service.order().ok_or_else(Problem::cut_off)?;
+    if !order.newest.is_answered().await {
+        return Err(Problem::cut_off());
+    }
     if service
         .chain
         .borrow()

@@ -18,11 +18,13 @@ pub use crate::disk::newer::NEWER_FILE;
 pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::append_batch::BatchHead;
 pub use crate::execution::kind::MachineKind;
+pub use crate::hindrance::Hindrance;
 pub use crate::mirror::saving::Saving;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::lifecycle::role_layout::{RoleLayout, assign_roles};
 pub use crate::node::links::own_name::loopback_warning;
+pub use crate::node::observe::appends::{hindrance, status_json};
 pub use crate::node::observe::chain_progress::ChainProgress;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};
 pub use crate::node::observe::space::SpaceStatus;
@@ -142,6 +144,17 @@ pub fn backup_after(backup: Backup, previous: &Path) -> Result<Backup, BackupErr
     backup.after(previous)
 }
 
+/// Lets a copy of `backup` tell the progress of both the state and the order.
+pub fn backup_telling(backup: Backup, progress: salvage::Progress) -> Backup {
+    backup.telling(progress)
+}
+
+/// # Errors
+/// If the folder holds a cluster, so that [`create_at`] would refuse it.
+pub fn check_unused(folder: &Path) -> Result<(), TestnetError> {
+    testnet::check_unused(folder)
+}
+
 /// Backups with a tail, and restores from several of them.
 pub mod salvage {
     pub use crate::node::lifecycle::moved_client::move_client;
@@ -153,6 +166,8 @@ pub mod salvage {
     };
     pub use crate::node::lifecycle::salvage::source::Source;
     pub use crate::node::order::salvaged::StoredOrder;
+    pub use crate::node::setup::backup_manifest::share_backup;
+    pub use crate::node::setup::backup_progress::{Portion, Progress};
     pub use twostep_protocol::__private::{Claim, Testimony, salvageable};
 }
 
@@ -172,6 +187,11 @@ pub async fn ask_snapshots(client: &Client, learner: NodeId) -> Option<SnapshotR
         return None;
     };
     postcard::from_bytes(&bytes).ok()
+}
+
+/// Why the cluster cannot append, if more nodes than may lie have lately told this client.
+pub fn told_hindrance(client: &Client) -> Option<Hindrance> {
+    client.hindrance()
 }
 
 /// The proposers and learners to which the client has no link, with the reasons.
@@ -455,6 +475,7 @@ pub mod quotas {
     pub use crate::execution::cluster_request::{
         ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit,
     };
+    pub use crate::execution::settings::{AgreedSettings, REPAIR_BYTES_PER_S_MIN};
     pub use crate::execution::usage::ClientUsage;
     pub use crate::node::observe::usage::{usage_in_words, usage_lines};
 

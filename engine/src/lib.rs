@@ -130,6 +130,7 @@ mod equal_answers;
 pub mod execution;
 mod first_release;
 pub mod guide;
+mod hindrance;
 #[doc(hidden)]
 pub mod journal;
 mod mirror;

@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::lasting::{files, flip};
+use crate::lasting::{figure, files, flip};
 use crate::members::change;
 use crate::order::{SMALL, executed, fill, follow, lines};
-use crate::support::{Testnet, base_port, edit, run, twostep};
+use crate::support::{Ended, Testnet, base_port, edit, run, twostep};
 
 fn flip_a_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
@@ -172,4 +172,91 @@ fn a_client_keeps_the_keys_of_its_appends_through_a_restore() {
     )
     .unwrap();
     assert!(is_repeat());
+}
+
+/// Runs a command in the folder of the cluster.
+fn within(testnet: &Testnet, arguments: &str) -> Ended {
+    let mut command = twostep(arguments);
+    command.current_dir(testnet.dir.path());
+    run(command)
+}
+
+/// Fills the order, and backs up node 1 at a snapshot.
+fn fill_and_back_up(testnet: &Testnet, arguments: &str) -> Ended {
+    fill(testnet);
+    let snapshot = within(testnet, "cluster snapshot --cluster admin-0");
+    let decree = &snapshot.ok().stdout;
+    within(
+        testnet,
+        &format!("backup {arguments} --dir node-1 --decree {decree}"),
+    )
+}
+
+#[test]
+fn an_increment_vouches_only_for_what_it_read() {
+    let testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
+    fill_and_back_up(&testnet, "first").ok();
+    let shared = files(&testnet.dir.path().join("first/order"), ".bodies").remove(0);
+    flip(&shared, 1000);
+    let second = fill_and_back_up(&testnet, "second --previous first");
+    assert!(second.ok().stderr.contains("Only the new part was read"));
+    within(&testnet, "backup second").refused("corrupt, or was changed");
+    flip(&shared, 1000);
+    within(&testnet, "backup second").ok();
+    fs::remove_file(&shared).unwrap();
+    fill_and_back_up(&testnet, "third --previous first").refused("lacks this file");
+}
+
+#[test]
+fn a_backup_at_a_decree_fails_for_a_gap_and_stays() {
+    let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
+    fill(&testnet);
+    testnet.kill(1);
+    fill(&testnet);
+    // The node installs a snapshot, and no other node is left to fill its gap.
+    for node in [0, 2, 3] {
+        testnet.wait_equal(node);
+        testnet.kill(node);
+        fs::remove_dir_all(testnet.node(node).join("order")).unwrap();
+        testnet.start(node, "");
+    }
+    testnet.start(1, "");
+    testnet.wait_until(1, "lacks decrees", |status| {
+        figure(status, "lost") > Some(0)
+    });
+    fill_and_back_up(&testnet, "exact").refused("the order lacks decrees");
+    assert!(testnet.dir.path().join("exact/manifest").exists());
+    within(&testnet, "backup salvage --dir node-1").ok();
+}
+
+#[test]
+fn a_restore_can_be_repeated_and_its_nodes_share_one_copy() {
+    let old = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
+    fill_and_back_up(&old, "saved").ok();
+    let restore = || {
+        let new = Testnet::open(tempfile::tempdir().unwrap(), 4);
+        let dir = new.dir.path();
+        // An interrupted restore leaves this behind.
+        fs::create_dir_all(dir.join("restore.new/order")).unwrap();
+        let (dir, port) = (dir.display(), base_port(4));
+        within(
+            &old,
+            &format!("restore saved --dir {dir} --base-port {port} --t0-ms 200"),
+        )
+        .ok();
+        within(
+            &old,
+            &format!("join client-0 --cluster {dir}/client-0/cluster.toml"),
+        )
+        .ok();
+        new
+    };
+    drop(restore());
+    let mut new = restore();
+    let oldest = |node: PathBuf| files(&node.join("order"), ".notes").remove(0);
+    let links = |file: PathBuf| file.metadata().unwrap().nlink();
+    assert_eq!(links(oldest(new.node(0).join("backup"))), 4);
+    assert_eq!(links(oldest(old.dir.path().join("saved"))), 1);
+    new.restart(0..4);
+    assert_eq!(new.call(&old.client(0), "incr n").ok().stdout, "1\n");
 }

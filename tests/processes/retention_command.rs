@@ -3,7 +3,9 @@
 use std::fmt::Write;
 use std::fs;
 
-use crate::clients::administer;
+use serde_json::Value;
+
+use crate::clients::{administer, keygen};
 use crate::order::follow;
 use crate::order_consumers::{SMALL, consumers};
 use crate::order_http::{append, gateway};
@@ -20,6 +22,8 @@ fn a_shortening_shows_its_loss_and_needs_consent() {
         ("retention=0s", "would keep nothing"),
         ("retention=7", "known unit"),
         ("retention=3M", "could mean"),
+        ("retention=7d,8d", "one time and one size"),
+        ("retention=7d,0B", "would keep nothing"),
         ("consumer_hold=1d", "expected a size"),
         ("retention=1s window=64", "a command of their own"),
         ("retention=forever retention=1s", "only once"),
@@ -132,4 +136,29 @@ fn the_nodes_of_a_formed_cluster_only_order() {
     testnet.restart(0..4);
     here("client put a 1 --cluster admin-0").refused("needs the key-value store");
     assert!(here("status --dir .").stdout.contains("retention: 7d"));
+}
+
+#[test]
+fn a_size_for_several_writers_warns_until_their_quotas_fit_it() {
+    let testnet = Testnet::running(4, &format!("--order {SMALL} --clients 2"));
+    let warns = |words: &str| {
+        let told = administer(&testnet, 0, &format!("{words} --yes"));
+        told.ok().stderr.contains("can expire the others' data")
+    };
+    assert!(!warns("set retention=6d"));
+    assert!(warns("set retention=6d,1GiB"));
+    let listed = administer(&testnet, 0, "clients list --json").stdout;
+    let clients = listed.lines().map(|it| it.parse::<Value>().unwrap());
+    let keys = Vec::from_iter(
+        clients
+            .filter(|it| it["admin"] == false)
+            .map(|it| it["keys"].clone()),
+    );
+    let limit = |place: usize, quota| {
+        let keys = keys[place].as_str().unwrap();
+        warns(&format!("clients add {keys} --quota {quota}"))
+    };
+    assert!(limit(0, "500MiB") && limit(1, "600MiB") && !limit(1, "500MiB"));
+    assert!(warns("set retention=900MiB") && !warns("set retention=1000MiB"));
+    assert!(warns(&format!("clients add {}", keygen(&testnet).1)));
 }

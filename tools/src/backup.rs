@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
-use twostep_engine::__private::salvage::{Source, capture, capture_without_snapshot};
-use twostep_engine::__private::{BackedUpOrder, backup_after};
+use twostep_engine::__private::salvage::{
+    Portion, Progress, Source, capture, capture_without_snapshot,
+};
+use twostep_engine::__private::{BackedUpOrder, backup_after, backup_telling};
 use twostep_engine::client::{Client, Session};
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
 use twostep_engine::node::NodeConfig;
@@ -31,8 +33,8 @@ pub struct BackupArgs {
     /// then omits the votes, and the decrees after its snapshot
     #[arg(long, value_name = "N", requires = "dir")]
     decree: Option<u64>,
-    /// Hard-link the order files of this earlier backup, and copy only newer ones. Use it to save
-    /// time and disk space. Both backups must be on the same file system
+    /// Hard-link the order files of this earlier backup, and copy only newer ones. The command
+    /// does not read the linked files, so verify a backup from time to time. Both backups must be on the same file system
     #[arg(long, value_name = "DIR", requires = "dir")]
     previous: Option<PathBuf>,
     /// Copy only the recent decrees and votes. Use it to salvage a node that is not a learner, or
@@ -46,36 +48,43 @@ pub struct BackupArgs {
 
 pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
     let Some(dir) = &args.dir else {
-        let source = check_whole(&args.backup)?;
-        if let Some(gap) = source.gaps().first().filter(|_| source.has_manifest) {
-            bail!(
-                "{}: the order lacks decrees {} to {}, as that of its node did; back up another node, or wait for the repair",
-                args.backup.display(),
-                gap.start,
-                gap.end - 1
-            );
-        }
+        let source = check_whole(&args.backup, None)?;
+        check_gaps(&source)?;
         describe(&source);
         return Ok(ExitCode::SUCCESS);
     };
     write(args, dir)?;
-    let checked = check_whole(&args.backup);
-    if checked.is_err() {
-        // Nobody must take it for a backup. The error says what is wrong.
-        let _ = std::fs::remove_dir_all(&args.backup);
-    }
-    match (checked, &args.previous) {
-        (Err(error), Some(previous)) => bail!(
-            "{error:#}. The damage may be in {}: check that backup, or leave --previous out",
-            previous.display()
-        ),
-        (checked, _) => describe(&checked?),
-    }
+    let checked = check_whole(&args.backup, args.previous.as_deref());
+    let source = if args.decree.is_some() {
+        let whole = checked.and_then(|source| check_gaps(&source).map(|()| source));
+        whole.map_err(|error| {
+            let backup = crate::output::quoted(&args.backup);
+            anyhow!("{error:#}\nThe directory {backup} stays, because `restore --partial` can use its intact parts")
+        })?
+    } else {
+        // A salvage needs the votes of a node with a gap, so only corruption is an error. Nobody must
+        // take that for a backup.
+        checked.inspect_err(|_| drop(std::fs::remove_dir_all(&args.backup)))?
+    };
+    describe(&source);
     Ok(ExitCode::SUCCESS)
 }
 
+/// Earlier releases made backups with gaps, and accepted them.
+fn check_gaps(source: &Source) -> Result<()> {
+    if let Some(gap) = source.gaps().first().filter(|_| source.has_manifest) {
+        bail!(
+            "{}: the order lacks decrees {} to {}, as that of its node did; back up another node, or wait for the repair",
+            source.folder.display(),
+            gap.start,
+            gap.end - 1
+        );
+    }
+    Ok(())
+}
+
 fn write(args: &BackupArgs, dir: &Path) -> Result<()> {
-    let (previous, tell) = (args.previous.as_deref(), progress("copying".to_owned()));
+    let (previous, tell) = (args.previous.as_deref(), progress("copying"));
     previous.map(check_folder).transpose()?;
     ensure!(
         !args.backup.exists(),
@@ -110,7 +119,7 @@ fn write(args: &BackupArgs, dir: &Path) -> Result<()> {
     if let Some(previous) = previous {
         backup = backup_after(backup, previous)?;
     }
-    Ok(backup.on_progress(tell).write(&args.backup)?)
+    Ok(backup_telling(backup, tell).write(&args.backup)?)
 }
 
 fn check_folder(backup: &Path) -> Result<()> {
@@ -119,8 +128,11 @@ fn check_folder(backup: &Path) -> Result<()> {
     Ok(())
 }
 
-pub fn progress(doing: String) -> impl FnMut(usize) + Send + 'static {
-    move |read| print_notice!("{doing}: {read} %")
+pub fn progress(doing: &'static str) -> Progress {
+    Progress::to(move |portion, percent| match portion {
+        Portion::State => print_notice!("{doing}: {percent} %"),
+        Portion::Order => print_notice!("{doing} the order: {percent} %"),
+    })
 }
 
 fn load(dir: &Path) -> Result<NodeConfig> {
@@ -177,12 +189,13 @@ pub async fn make_snapshot(client: &Client, session: &Session) -> Result<u64> {
 /// Reads all of a backup, which may be damaged.
 pub fn check(folder: &Path) -> Result<Source> {
     check_folder(folder)?;
-    Ok(Source::check(folder, progress("checking".to_owned()))?)
+    Ok(Source::check(folder, &progress("checking"))?)
 }
 
-/// The same, but any damage is an error.
-fn check_whole(folder: &Path) -> Result<Source> {
-    let source = check(folder)?;
+/// Any damage is an error. It does not read what the backup shares with `previous`.
+fn check_whole(folder: &Path, previous: Option<&Path>) -> Result<Source> {
+    check_folder(folder)?;
+    let source = Source::check_after(folder, previous, &progress("checking"))?;
     ensure!(source.faults.is_empty(), "{}", faults_in_words(&source));
     Ok(source)
 }
@@ -228,6 +241,12 @@ pub fn describe(source: &Source) {
 
 fn describe_order(order: &BackedUpOrder) {
     let (first, last) = (order.decrees.start, order.decrees.end - 1);
+    if let unread @ 1.. = order.unread {
+        return print_notice!(
+            "It has the order from decree {first} to {last}. Only the new part was read: {} bytes. It shares {unread} decrees with the earlier backup; to verify those too, run `twostep backup` on it without --dir.",
+            order.bytes
+        );
+    }
     print_notice!(
         "It has the order from decree {first} to {last}: {} bytes.",
         order.bytes

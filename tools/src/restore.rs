@@ -1,17 +1,18 @@
 //! `twostep restore`, and what it shares with `twostep cluster new --backup`.
 
 use std::fmt::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::{fs, io};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use twostep_engine::__private::salvage::{
-    Choices, Dispute, OldClients, Salvage, Source, Unconfirmed, names,
+    Choices, Dispute, OldClients, Salvage, Source, Unconfirmed, names, share_backup,
 };
-use twostep_engine::__private::{Heritage, Rule, create_at};
-use twostep_engine::configuration::PROTOCOL_VERSION;
+use twostep_engine::__private::{Heritage, Rule, check_unused, create_at};
+use twostep_engine::configuration::{Configuration, PROTOCOL_VERSION};
 use twostep_engine::node::backup::BACKUP_FOLDER;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::testnet::{TestnetPlan, node_folder};
@@ -21,6 +22,9 @@ use crate::arguments::TentativeFlag;
 use crate::backup::{check, describe, faults_in_words, progress};
 use crate::testnet::TestnetArgs;
 
+/// The copy of the backup, within the directory of the new cluster, until the learners have it.
+const INCOMING_FOLDER: &str = "restore.new";
+const NOT_MADE: &str = "no cluster was made";
 /// How much of a disputed value the operator sees: its first requests, and their last bytes.
 const SHOWN_REQUESTS: usize = 20;
 const SHOWN_BYTES: usize = 60;
@@ -94,6 +98,7 @@ impl FromStr for Choice {
 
 pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
     let mut plan = args.cluster.plan()?;
+    check_unused(&args.cluster.dir).context(NOT_MADE)?;
     let mut salvage = args.restore.settle(&args.backup)?;
     let version = args.upgrade.then_some(PROTOCOL_VERSION);
     let heritage = args
@@ -102,16 +107,7 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
     let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
     let inherited = salvage.bequeath(&mut plan.options, &chosen);
     inherited.map_err(|why| anyhow!("{}: {why}", args.backup[0].display()))?;
-    let made = create_at(&args.cluster.dir, &plan, &heritage);
-    let configuration = made.context("no cluster was made")?;
-    for node in configuration.learners().iter() {
-        let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
-        let told = progress(format!("copying to node {node}"));
-        salvage.write(&copy, &heritage, told).with_context(|| {
-            let folder = args.cluster.dir.display();
-            format!("the cluster in {folder} is incomplete, so delete it before you try again")
-        })?;
-    }
+    let configuration = create(&args.cluster.dir, &plan, &heritage, &salvage)?;
     print_notice!("This is a new cluster. Its nodes and admins have new keys.");
     let needed = salvage.cluster().configuration.admins().needed;
     if configuration.admins().needed < needed {
@@ -121,6 +117,41 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
     }
     args.cluster.print_next_steps(&plan, &configuration);
     Ok(ExitCode::SUCCESS)
+}
+
+/// The long copy comes before the first key. So an interrupted restore leaves no cluster, and can be
+/// repeated. The learners share the files of that copy.
+fn create(
+    dir: &Path,
+    plan: &TestnetPlan,
+    heritage: &Heritage,
+    salvage: &Salvage,
+) -> Result<Configuration> {
+    let copy = dir.join(INCOMING_FOLDER);
+    let remove_copy = || match fs::remove_dir_all(&copy) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", copy.display())),
+    };
+    remove_copy()?;
+    let is_new = !dir.exists();
+    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    let written = salvage.write(&copy, heritage, &progress("copying"));
+    let made = written
+        .map_err(anyhow::Error::from)
+        .and_then(|()| Ok(create_at(dir, plan, heritage)?));
+    let configuration = made.context(NOT_MADE).inspect_err(|_| {
+        // The error that has led here matters more than these two.
+        let _ = remove_copy();
+        let _ = is_new.then(|| fs::remove_dir(dir));
+    })?;
+    for node in configuration.learners().iter() {
+        share_backup(&copy, &node_folder(dir, node).join(BACKUP_FOLDER)).with_context(|| {
+            let dir = dir.display();
+            format!("the cluster in {dir} is incomplete, so delete it before you try again")
+        })?;
+    }
+    remove_copy()?;
+    Ok(configuration)
 }
 
 impl RestoreFlags {

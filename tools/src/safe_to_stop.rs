@@ -1,4 +1,4 @@
-//! `twostep safe-to-stop`: whether the cluster keeps its quorum and its copies without a node.
+//! `twostep safe-to-stop`: whether the cluster keeps its quorum, its appends and its copies without a node.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

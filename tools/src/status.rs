@@ -16,7 +16,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use twostep_engine::__private::consumers::status_lines;
 use twostep_engine::__private::quotas::usage_lines;
-use twostep_engine::__private::{SpaceStatus, are_all_sound, is_quorum_sound};
+use twostep_engine::__private::{SpaceStatus, are_all_sound, is_quorum_sound, status_json};
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::control::ControlError;
@@ -250,7 +250,7 @@ fn number_of(folder: &Path) -> Option<u16> {
 
 fn as_json((source, answer): (&Source, &Result<NodeStatus>)) -> Value {
     match answer {
-        Ok(status) => with_old_names(json!(status)),
+        Ok(status) => with_old_names(status_json(status)),
         Err(error) => json!({ "folder": source.name(), "error": error.to_string() }),
     }
 }

@@ -107,8 +107,7 @@ async fn append_body(
     );
     let _passed_on = exchange.map(pass).transpose()?;
     let appended = append_or_quota(&order.sessions, &operation, key).await;
-    let appended =
-        appended.map_err(|error| Failure::of_batch(error).or_throttled(&order.sessions))?;
+    let appended = appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
     count(order, began, usize::from(!appended.is_repeat));
     Ok(Place {
         repeat: appended.is_repeat,
@@ -122,8 +121,7 @@ async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Pl
     let began = Instant::now();
     let _passed_on = pass_on(head)?;
     let appended = order.sessions.append_batch(&operations, key).await;
-    let appended =
-        appended.map_err(|error| Failure::of_batch(error).or_throttled(&order.sessions))?;
+    let appended = appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
     count(
         order,
         began,

@@ -124,7 +124,7 @@ async fn commit(
         let mut failure = Failure::from(error);
         failure.reason = failure
             .reason
-            .or(failure.problem.throttled(&order.sessions));
+            .or_else(|| failure.problem.explain_delay(&order.sessions));
         failure
     })?;
     Ok(Json(json!({"name": name, "cursor": cursor})))

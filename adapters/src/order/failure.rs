@@ -35,9 +35,9 @@ impl Failure {
         }
     }
 
-    /// See [`Problem::throttled`].
-    pub fn or_throttled(mut self, sessions: &SessionPool) -> Failure {
-        self.reason = self.reason.or(self.problem.throttled(sessions));
+    /// See [`Problem::explain_delay`].
+    pub fn explained(mut self, sessions: &SessionPool) -> Failure {
+        self.reason = self.reason.or_else(|| self.problem.explain_delay(sessions));
         self
     }
 

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use twostep_engine::__private::quotas::is_throttled;
-use twostep_engine::__private::{ENCODED_BODY, encodes_body};
+use twostep_engine::__private::{ENCODED_BODY, encodes_body, told_hindrance};
 use twostep_engine::{
     AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
     SessionPool,
@@ -72,10 +72,18 @@ impl Problem {
         (self.0, again, accepted, Json(body)).into_response()
     }
 
-    /// The reason, if the cluster has not answered in time while its leader slows this client.
-    pub fn throttled(&self, sessions: &SessionPool) -> Option<&'static str> {
-        let is_late = self.is_passing() || self.0 == StatusCode::GATEWAY_TIMEOUT;
-        (is_late && is_throttled(sessions.client())).then_some("throttled")
+    /// If the cluster has not answered in time, adds the cause that the nodes have told, and returns it
+    /// as a reason.
+    pub fn explain_delay(&mut self, sessions: &SessionPool) -> Option<&'static str> {
+        if !self.is_passing() && self.0 != StatusCode::GATEWAY_TIMEOUT {
+            return None;
+        }
+        let Some(hindrance) = told_hindrance(sessions.client()) else {
+            return is_throttled(sessions.client()).then_some("throttled");
+        };
+        self.1 += ". The cluster cannot append: ";
+        self.1 += hindrance.in_words();
+        Some(hindrance.name())
     }
 
     pub fn is_passing(&self) -> bool {

@@ -20,7 +20,7 @@ pub(super) struct Start<'a> {
 impl<'a> Start<'a> {
     pub async fn find(order: &'a Order, from: Bound) -> Result<Start<'a>, Problem> {
         let client = order.sessions.client();
-        let (place, reached) = match from {
+        let (mut place, reached) = match from {
             Bound::At(StreamStart::Oldest) => {
                 // It fetches a decree before the stream has a lease.
                 let _turn = order.turn_for_large_read().await?;
@@ -52,7 +52,9 @@ impl<'a> Start<'a> {
                 (Place::behind(before), reached_decree(client, before).await?)
             }
         };
-        check_kept(client, place.cursor(client)).await?;
+        if is_at_end(check_kept(client, place.cursor(client)).await?) {
+            place = Place::behind(place.0);
+        }
         Ok(Start {
             place,
             reached,

@@ -13,7 +13,13 @@ use super::order_links::OrderLinks;
 use super::page_follower::newest;
 use super::reads::Freshness;
 use super::timer;
+use crate::equal_answers::EqualAnswers;
+use crate::execution::retention::erasure::RestOfDecree;
+use crate::order::inquiry::Inquiry;
+use crate::order::links::{Asked, Timeout};
+use crate::order::messages::Answer;
 use crate::order::reader::{Missing, Reader};
+use crate::order::survey::{Survey, bytes_of};
 use crate::types::Decree;
 
 const SURVEY_EVERY: Duration = Duration::from_millis(250);
@@ -75,14 +81,55 @@ impl Client {
         }
     }
 
-    /// Fails if the learners say that a follower cannot begin after this cursor.
-    pub(super) async fn check_kept(&self, cursor: Cursor) -> Result<(), FollowError> {
+    /// Fails if the learners say that a follower cannot begin after this cursor. Otherwise returns a
+    /// cursor that the same operations follow, and from which a follower can begin.
+    pub(super) async fn check_kept(&self, mut cursor: Cursor) -> Result<Cursor, FollowError> {
+        if !cursor.is_at_end() && Rule::Erasure.holds_in(self.version()) {
+            match self.locate_after(cursor, 0).await {
+                Err(gone @ FollowError::Gone(_)) => cursor = self.past_expiry(cursor, gone).await?,
+                located => return located.map(|()| cursor),
+            }
+        }
+        self.locate_after(cursor, 1).await.map(|()| cursor)
+    }
+
+    /// Fails if an operation has expired from the decree of the cursor on, or from `skipped` decrees later.
+    async fn locate_after(&self, cursor: Cursor, skipped: u64) -> Result<(), FollowError> {
         // No order is that long, and a reader counts beyond its decree.
         let decree = cursor.decree.0.min(u64::MAX - 2);
         let first = decree + u64::from(cursor.is_at_end());
         let mut reader = Reader::new(first, 0);
-        reader.wanted = Some(decree + 1);
+        reader.wanted = Some(decree + skipped);
         let located = reader.locate(&mut OrderLinks::new(self)).await;
         located.map_err(|missing| FollowError::of(missing, first))
+    }
+
+    /// Where to continue after a cursor whose decree has expired. Fails with `gone` if an operation that
+    /// follows the cursor has expired, too.
+    pub(super) async fn past_expiry(
+        &self,
+        cursor: Cursor,
+        gone: FollowError,
+    ) -> Result<Cursor, FollowError> {
+        let epoch = self.configuration();
+        let links = &mut OrderLinks::new(self);
+        let asked = Asked::Inquiry(Inquiry::RestOfDecree {
+            decree: cursor.decree.0,
+            index: cursor.index,
+        });
+        let agreed = |answers: &EqualAnswers<Answer>| {
+            let parse = |one| postcard::from_bytes::<RestOfDecree>(bytes_of(one)).ok();
+            Some(answers.agreed(epoch.quorums().reply, parse)?.0)
+        };
+        let mut survey = Survey::new(links, epoch.learners(), asked);
+        let is_settled = |answers: &EqualAnswers<Answer>| agreed(answers).is_some();
+        survey
+            .settle(links, &mut Timeout::default(), is_settled)
+            .await;
+        match agreed(&survey.answers) {
+            Some(RestOfDecree::Empty) => Ok(self.cursor(cursor.decree, Cursor::END)),
+            Some(RestOfDecree::Expired) => Err(gone),
+            Some(RestOfDecree::Readable) | None => Ok(cursor),
+        }
     }
 }

@@ -29,6 +29,7 @@ use super::epochs::Cluster;
 use super::gathering::Gathering;
 use super::handover::Handover;
 use super::inbox::Inbox;
+use super::notices::Notices;
 use super::order_questions::{Asker, HOLDS_MAX, Hold, NoAnswer, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
@@ -39,10 +40,10 @@ use super::service::{
     Ended, Read, ReadError, SentRead, SessionError, serve,
 };
 use super::session::WINDOW_MAX;
-use super::throttling::ThrottleNotices;
 use super::{CallRefused, Freshness, SessionHandle, timer};
 use crate::configuration::Configuration;
 use crate::execution::producers::wire::Generation;
+use crate::hindrance::Hindrance;
 use crate::message::admin::{AdminReply, AdminRequest};
 use crate::message::batch::request_bytes;
 use crate::order::held::Held;
@@ -65,7 +66,7 @@ pub struct Client {
     pub(super) read_ahead: Shares,
     pub(super) holds: Holds,
     pub(super) quota: Quota,
-    throttle_notices: Arc<ThrottleNotices>,
+    notices: Arc<Notices>,
     /// How long one call, or the opening of a session, may take.
     pub(super) call_timeout: Duration,
 }
@@ -180,10 +181,10 @@ impl Client {
         let of_loop = Arc::clone(&gathering);
         let reports = Arc::<QuotaReports>::default();
         let watch = QuotaWatch::new(Arc::clone(&reports));
-        let throttle_notices = Arc::<ThrottleNotices>::default();
-        let notices = Arc::clone(&throttle_notices);
+        let notices = Arc::<Notices>::default();
+        let heard = Arc::clone(&notices);
         let thread = thread
-            .spawn(move || serve(options, report, changed, of_loop, watch, notices))
+            .spawn(move || serve(options, report, changed, of_loop, watch, heard))
             .map_err(ConnectError::Thread)?;
         let connected = Handover::new(connected, |commands| drop(commands.send(Command::Stop)));
         let commands = connected
@@ -207,7 +208,7 @@ impl Client {
                 reports,
                 patience: call_timeout.min(QUOTA_PATIENCE_MAX),
             },
-            throttle_notices,
+            notices,
             shared,
             clusters,
             thread: Some(thread),
@@ -405,7 +406,12 @@ impl Client {
     /// Whether the leader has lately slowed this client, because too many of its requests appended nothing.
     pub(crate) fn is_throttled(&self) -> bool {
         let leader = self.clusters.borrow().leader;
-        self.throttle_notices.is_recent(leader)
+        self.notices.is_throttled_by(leader)
+    }
+
+    /// Why the cluster cannot append, if more nodes than may lie have lately said so.
+    pub(crate) fn hindrance(&self) -> Option<Hindrance> {
+        self.notices.hindrance(self.configuration().quorums().reply)
     }
 
     /// Lets the cluster order a question, in a session that all such questions share.

@@ -137,15 +137,29 @@ impl Client {
     /// # Cancel safety
     /// A drop changes nothing. The next call starts over.
     pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
-        let cursor = self.check_cursor(cursor)?;
-        let wanted = cursor.decree;
-        let reached = self.check_reached(wanted).await?;
+        let mut cursor = self.check_cursor(cursor)?;
+        let reached = self.check_reached(cursor.decree).await?;
+        if !cursor.is_at_end() && Rule::Erasure.holds_in(self.version()) {
+            match self.begin_after(cursor, cursor.decree, reached).await {
+                Err(gone @ FollowError::Gone(_)) => cursor = self.past_expiry(cursor, gone).await?,
+                begun => return begun,
+            }
+        }
         // The decree of the cursor may have expired.
-        let start = StreamStart::At(wanted.plus(cursor.is_at_end().into()));
-        let mut follower = self
-            .begin_following(start, Some(wanted.0 + 1), reached)
-            .await?;
-        follower.after = Some((wanted, cursor.index));
+        self.begin_after(cursor, cursor.decree.next(), reached)
+            .await
+    }
+
+    /// The follower fails if an operation has expired in a decree from `wanted` on.
+    async fn begin_after(
+        &self,
+        cursor: Cursor,
+        wanted: Decree,
+        reached: Decree,
+    ) -> Result<Follower<'_>, FollowError> {
+        let start = StreamStart::At(cursor.decree.plus(cursor.is_at_end().into()));
+        let mut follower = self.begin_following(start, Some(wanted.0), reached).await?;
+        follower.after = Some((cursor.decree, cursor.index));
         Ok(follower)
     }
 }

@@ -46,6 +46,7 @@ mod inbox;
 mod learners;
 mod long_wait;
 mod matching;
+mod notices;
 pub(crate) mod order_links;
 mod order_questions;
 mod order_timeout;
@@ -71,7 +72,6 @@ mod skipping;
 pub(crate) mod snapshot_fetch;
 pub(crate) mod streams;
 mod tally;
-mod throttling;
 pub(crate) mod timer;
 mod transaction;
 

@@ -12,10 +12,10 @@ use twostep_net::{Address, NetError, queue};
 use super::epochs::Cluster;
 use super::gathering::Gathering;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
+use super::notices::Notices;
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::pipelines::{NewPipeline, Pipelines};
 use super::quota_watch::{QuotaQuestion, QuotaWatch};
-use super::throttling::ThrottleNotices;
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
@@ -23,7 +23,6 @@ use super::{
 use crate::execution::producers::wire::Refusal;
 use crate::message::admin::ChangeRefused;
 use crate::message::{Message, WireError};
-use crate::order::messages::THROTTLED;
 use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time, earlier};
 
 /// The options of a [`Client`](super::Client).
@@ -255,7 +254,7 @@ pub(super) fn serve(
     clusters: watch::Sender<Cluster>,
     gathering: Arc<Gathering>,
     quota: QuotaWatch,
-    throttle_notices: Arc<ThrottleNotices>,
+    notices: Arc<Notices>,
 ) {
     // A place for each call under way and each held question, one Close per session, and the Stop at the end.
     let commands_max =
@@ -280,7 +279,7 @@ pub(super) fn serve(
         pending: Pending::default(),
         pipelines: Pipelines::new(client.waker()),
         quota,
-        throttle_notices,
+        notices,
         clusters,
         stopped: false,
     };
@@ -303,7 +302,7 @@ struct ClientService {
     pending: Pending,
     pipelines: Pipelines,
     quota: QuotaWatch,
-    throttle_notices: Arc<ThrottleNotices>,
+    notices: Arc<Notices>,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
 }
@@ -345,10 +344,9 @@ impl Application for ClientService {
     }
 
     fn order_answered(&mut self, node: NodeId, answer: &[u8]) {
-        if answer == THROTTLED {
-            return self.throttle_notices.add(node);
+        if !self.notices.take(node, answer) {
+            self.order_questions.on_answer(node, answer);
         }
-        self.order_questions.on_answer(node, answer);
     }
 
     fn turn(&mut self, client: &mut ClientTurn<'_>) {

@@ -43,6 +43,17 @@ pub(crate) fn link_target(path: &Path) -> Option<PathBuf> {
     fs::read_link(path).ok()
 }
 
+/// The size of the file system with this path. Simulated disks tell none.
+pub(crate) fn disk_bytes(path: &Path) -> Option<u64> {
+    if is_mounted() {
+        return None;
+    }
+    let disk = rustix::fs::statvfs(path).ok()?;
+    // The blocks that only root may use count as neither used nor free, as in `df`.
+    let blocks = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
+    Some(blocks.saturating_mul(disk.f_frsize))
+}
+
 pub(crate) fn is_folder(path: &Path) -> bool {
     metadata(path).is_ok_and(|found| found.is_folder)
 }

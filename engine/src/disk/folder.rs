@@ -277,6 +277,7 @@ impl FileSystem for RealDisk {
             is_folder: found.is_dir(),
             is_file: found.is_file(),
             bytes: found.len(),
+            allocated_bytes: found.blocks().saturating_mul(512),
             inode: found.ino(),
             links: found.nlink(),
             modified: found.modified()?,

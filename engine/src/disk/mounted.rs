@@ -47,6 +47,8 @@ pub struct Metadata {
     /// A device or a pipe is neither a file nor a folder.
     pub is_file: bool,
     pub bytes: u64,
+    /// What it takes on the disk. A sparse or compressed file takes less than its length.
+    pub allocated_bytes: u64,
     /// The same for all names of a file.
     pub inode: u64,
     /// How many names the file has.

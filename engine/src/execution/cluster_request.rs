@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, Signable};
 
 use super::retention::setting::AdminSignature;
+use super::settings::AgreedSettings;
 use super::usage::ClientUsage;
 use crate::clients::ClientEntry;
 
@@ -34,6 +35,8 @@ pub enum ClusterRequest {
     IsQuotaFull,
     /// A read of some clients above this one, for admins. The answer is empty only if there are none.
     ListUsage { after: [u8; 16] },
+    /// A read.
+    ShowSettings,
 }
 
 /// What admins sign. Learners make all edits, in this order, or none.
@@ -53,6 +56,8 @@ pub enum Edit {
         client: [u8; 16],
         bytes: Option<u64>,
     },
+    /// Sets or removes the bound on the repair of each node.
+    SetRepairRate { bytes_per_s: Option<u64> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +66,7 @@ pub enum ClusterAnswer {
     Done,
     IsQuotaFull(bool),
     Usage(Vec<ClientUsage>),
+    Settings(AgreedSettings),
 }
 
 /// Why a request has changed nothing.

@@ -1,9 +1,10 @@
 //! Executes a [`ClusterRequest`] on the list of clients and on the other replicated tables.
 
 use super::cluster_request::{ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit};
+use super::recent::SharedDecrees;
 use super::registry::Registry;
 use super::retention::setting::AdminSignature;
-use super::usage::UsageTable;
+use super::settings::REPAIR_BYTES_PER_S_MIN;
 use crate::clients::{ClientDirectory, ClientEntry};
 use crate::message::admin::ChangeRefused;
 use crate::types::ClientId;
@@ -14,27 +15,29 @@ const PAGE_CLIENTS: usize = 256;
 /// Executes an ordered request of `sender`.
 pub(super) fn execute(
     registry: &mut Registry,
-    usage: &mut UsageTable,
+    tables: &SharedDecrees,
     sender: ClientId,
     request: &[u8],
 ) -> ClusterAnswer {
     match ClusterRequest::parse(request) {
         Some(ClusterRequest::Change { change, signatures }) if is_admin(registry, sender) => {
-            apply(registry, usage, &change, &signatures)
+            apply(registry, tables, &change, &signatures)
                 .map_or_else(ClusterAnswer::Refused, |()| ClusterAnswer::Done)
         }
-        _ => read(registry, usage, sender, request),
+        _ => read(registry, tables, sender, request),
     }
 }
 
 /// Answers a question, and refuses a request that would change something.
 pub(super) fn read(
     registry: &Registry,
-    usage: &UsageTable,
+    tables: &SharedDecrees,
     sender: ClientId,
     request: &[u8],
 ) -> ClusterAnswer {
+    let usage = tables.usage();
     match ClusterRequest::parse(request) {
+        Some(ClusterRequest::ShowSettings) => ClusterAnswer::Settings(*tables.settings()),
         Some(ClusterRequest::IsQuotaFull) => ClusterAnswer::IsQuotaFull(
             usage.room(sender) == Some(0) && !registry.makes_blocks(sender),
         ),
@@ -60,7 +63,7 @@ fn is_admin(registry: &Registry, client: ClientId) -> bool {
 
 fn apply(
     registry: &mut Registry,
-    usage: &mut UsageTable,
+    tables: &SharedDecrees,
     change: &ClusterChange,
     signatures: &[AdminSignature],
 ) -> Result<(), ClusterRefusal> {
@@ -83,7 +86,10 @@ fn apply(
     for edit in &change.edits {
         match *edit {
             Edit::SetClient { .. } => {}
-            Edit::SetQuota { client, bytes } => usage.set_quota(ClientId(client), bytes),
+            Edit::SetQuota { client, bytes } => tables.usage().set_quota(ClientId(client), bytes),
+            Edit::SetRepairRate { bytes_per_s } => {
+                tables.settings().repair_bytes_per_s = bytes_per_s;
+            }
         }
     }
     Ok(())
@@ -109,7 +115,11 @@ fn stage(
             }
             entry.read_only.then(|| entry.public.client_id())
         }
-        Edit::SetQuota { bytes: Some(0), .. } => return Err(ClusterRefusal::Malformed),
+        Edit::SetQuota { bytes: Some(0), .. }
+        | Edit::SetRepairRate {
+            bytes_per_s: Some(..REPAIR_BYTES_PER_S_MIN),
+        } => return Err(ClusterRefusal::Malformed),
+        Edit::SetRepairRate { .. } => None,
         Edit::SetQuota { client, bytes } => {
             let client = ClientId(client);
             clients.get(client).ok_or(ClusterRefusal::UnknownClient)?;

@@ -24,6 +24,7 @@ pub mod responder;
 pub(crate) mod retention;
 pub mod safe_change;
 pub mod session;
+pub(crate) mod settings;
 pub mod snapshot;
 pub mod state_machine;
 pub(crate) mod stream;

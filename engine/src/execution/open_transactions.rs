@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
 use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
 use crate::execution::retention::{self, RetentionFrame, RetentionTable};
+use crate::execution::settings::AgreedSettings;
 use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::execution::table_frame::{self, TableFrame};
 use crate::execution::usage::UsageTable;
@@ -36,6 +37,7 @@ pub struct OpenTransactions {
     /// What an image has brought, until the executor shares it with the threads of the order.
     pub(super) loaded_retention: RetentionTable,
     pub(super) loaded_usage: UsageTable,
+    pub(super) loaded_settings: AgreedSettings,
 }
 
 /// The open transactions after one decree.
@@ -129,6 +131,7 @@ impl OpenTransactions {
         if let Some(table) = frame.strip_prefix(&table_frame::FRAME_PREFIX) {
             match TableFrame::parse(table)? {
                 Some(TableFrame::Usage(frame)) => self.loaded_usage.feed(frame),
+                Some(TableFrame::Settings(settings)) => self.loaded_settings = settings,
                 None => {}
             }
             return Ok(());

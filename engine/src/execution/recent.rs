@@ -15,6 +15,7 @@ use super::link::{Link, Summary};
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::retention::RetentionTable;
 use super::retention::weight::{Tally, Weight};
+use super::settings::AgreedSettings;
 use super::state_machine::SnapshotReader;
 use super::usage::UsageTable;
 use crate::clients::ClientDirectory;
@@ -60,6 +61,7 @@ struct Watched {
     saver: Mutex<Option<WakeUp>>,
     retention: Mutex<RetentionTable>,
     usage: Mutex<UsageTable>,
+    settings: Mutex<AgreedSettings>,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +79,8 @@ pub struct Recent {
     pub(crate) replaced: u64,
     /// Until it has executed this decree, the node has no state.
     pub(crate) needed: u64,
+    /// Followers get no operation up to this decree, although the memory may still hold it.
+    pub(crate) expired: u64,
     pub clients: Arc<ClientDirectory>,
     /// None unless a thread saves notes.
     unsaved: Option<VecDeque<(Note, Option<Link>)>>,
@@ -320,6 +324,11 @@ impl SharedDecrees {
     /// Only the executor changes it. It waits for this lock for each bundle, so hold it briefly.
     pub(crate) fn usage(&self) -> MutexGuard<'_, UsageTable> {
         lock(&self.0.usage)
+    }
+
+    /// Only the executor changes them.
+    pub(crate) fn settings(&self) -> MutexGuard<'_, AgreedSettings> {
+        lock(&self.0.settings)
     }
 
     fn on_step(&self, recent: &mut Recent) {

@@ -7,6 +7,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use super::settings::AgreedSettings;
 use super::usage::UsageFrame;
 
 /// Clients of earlier releases skip such a frame, as they skip those of producers.
@@ -19,6 +20,8 @@ pub(super) const FRAME_PREFIX: [u8; 33] = {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum TableFrame {
     Usage(UsageFrame),
+    /// Absent while all settings have their defaults.
+    Settings(AgreedSettings),
 }
 
 impl TableFrame {
@@ -32,7 +35,7 @@ impl TableFrame {
     /// Reads what follows the prefix. Returns None for a table of a later protocol version. Only
     /// clients get that far, and they need no tables: nodes and mirrors refuse the version.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<TableFrame>> {
-        const KNOWN_TABLES: u8 = 1;
+        const KNOWN_TABLES: u8 = 2;
         if bytes.first().is_some_and(|table| *table >= KNOWN_TABLES) {
             return Ok(None);
         }

@@ -62,6 +62,10 @@ pub struct Index {
     segment_bytes_max: AtomicU64,
     /// The writer should remove all retired segments.
     pub(super) is_purge_wanted: AtomicBool,
+    /// New segments must get new files, because a recycled one keeps bytes of its earlier life.
+    is_erasing: AtomicBool,
+    /// The newest segment that exists, or that the writer has asked for.
+    newest_segment: AtomicU64,
     /// The writer should replace the file of the manifest when the segments change next.
     pub(crate) is_manifest_damaged: AtomicBool,
 }
@@ -143,6 +147,23 @@ impl Index {
     /// Asks the writer to remove the segments that it keeps for recycling.
     pub(crate) fn ask_for_purge(&self) {
         self.is_purge_wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops the recycling. Returns the first segment that surely gets a new file.
+    pub(crate) fn begin_erasure(&self) -> u64 {
+        self.is_erasing.store(true, Ordering::SeqCst);
+        self.newest_segment.load(Ordering::SeqCst) + 1
+    }
+
+    pub(crate) fn end_erasure(&self) {
+        self.is_erasing.store(false, Ordering::SeqCst);
+    }
+
+    /// The writer is about to ask for this segment. Returns whether that may get an old file.
+    pub(super) fn on_new_segment(&self, number: u64) -> bool {
+        // An erasure that begins after this line sees the number, and an earlier one is seen below.
+        self.newest_segment.fetch_max(number, Ordering::SeqCst);
+        !self.is_erasing.load(Ordering::SeqCst)
     }
 
     pub(super) fn is_unwanted(&self, active: u64) -> bool {

@@ -42,7 +42,11 @@ pub(super) struct Spare {
 
 #[derive(Debug)]
 enum Task {
-    Make { number: u64, length: u64 },
+    Make {
+        number: u64,
+        length: u64,
+        may_recycle: bool,
+    },
     Retire(Vec<RetiredSegment>),
     Purge,
 }
@@ -77,8 +81,13 @@ impl Maker {
     }
 
     /// Requests a segment; false if too many tasks wait.
-    pub fn ask(&self, number: u64, length: u64) -> bool {
-        self.tasks.send(Task::Make { number, length }).is_ok()
+    pub fn ask(&self, number: u64, length: u64, may_recycle: bool) -> bool {
+        let task = Task::Make {
+            number,
+            length,
+            may_recycle,
+        };
+        self.tasks.send(task).is_ok()
     }
 
     pub fn has_made(&mut self) -> bool {
@@ -143,7 +152,11 @@ impl<W: Fn() + Send + 'static> platform::Task for MakerTask<W> {
             return Next::At(until);
         }
         match self.to_do.receive() {
-            Some(Task::Make { number, length }) => match self.make(number, length) {
+            Some(Task::Make {
+                number,
+                length,
+                may_recycle,
+            }) => match self.make(number, length, may_recycle) {
                 Ok(spare) => self.answer(Ok(spare)),
                 Err(error) => self.resting = Some((platform::now() + REST, error)),
             },
@@ -156,8 +169,13 @@ impl<W: Fn() + Send + 'static> platform::Task for MakerTask<W> {
 }
 
 impl<W: Fn()> MakerTask<W> {
-    fn make(&mut self, number: u64, length: u64) -> io::Result<Spare> {
-        let recycled = self.retired.recycle(self.owner, number, length);
+    fn make(&mut self, number: u64, length: u64, may_recycle: bool) -> io::Result<Spare> {
+        let recycled = if may_recycle {
+            self.retired.recycle(self.owner, number, length)
+        } else {
+            self.retired.remove_all();
+            None
+        };
         let is_recycled = recycled.is_some();
         let create = || segment::create(&*self.folder, self.owner, number, length);
         match recycled.map_or_else(create, Ok) {
@@ -208,7 +226,7 @@ mod tests {
             Maker::start(folder, owner, move || wake.send(()).unwrap()).unwrap();
         let begun = Instant::now();
         for _ in 0..3 {
-            assert!(maker.ask(1, 1 << 20));
+            assert!(maker.ask(1, 1 << 20, true));
             woken.recv_timeout(Duration::from_secs(10)).unwrap();
             assert!(maker.take().expect("an answer").is_err());
         }

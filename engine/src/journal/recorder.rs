@@ -90,6 +90,8 @@ impl Recorder {
             Maker::start(folder, owner, move || wakers.iter().for_each(WakeUp::wake))?;
         let retired = journal.retired().to_vec();
         let (appender, spare) = journal.into_appender();
+        let newest = appender.next().0 - u64::from(spare.is_none());
+        appender.index().on_new_segment(newest);
         let writer = Box::new(Writer {
             appender,
             spare: spare.map(|segment| Spare {

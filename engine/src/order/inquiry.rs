@@ -23,6 +23,8 @@ pub enum Inquiry {
     Snapshots,
     /// A gateway says that it has no link to this node. The answer is empty. Since release 0.4.0.
     NoLink { node: u16 },
+    /// What follows this cursor within its decree: a `RestOfDecree`. Since protocol version 5.
+    RestOfDecree { decree: u64, index: u32 },
 }
 
 /// What a learner says of its snapshots. It may lie.

@@ -198,6 +198,7 @@ impl FileSystem for SimFileSystem {
             is_folder: content.is_none(),
             is_file: content.is_some(),
             bytes: content.map_or(0, |content| content.len as u64),
+            allocated_bytes: content.map_or(0, |content| content.len as u64),
             inode: content.map_or(0, |content| content.inode),
             links: content.map_or(1, |_| tree.links(&found)),
             modified: content.map_or(SystemTime::UNIX_EPOCH, |content| content.modified),

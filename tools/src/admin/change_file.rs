@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{ClientId, PublicIdentity, Signature};
 use twostep_engine::__private::parse_generated;
+use twostep_engine::__private::retention::AdminSignature;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Successor;
 use twostep_engine::message::admin::{Change, ChangeRefused, NumberedChange, SignedChange};
@@ -199,4 +200,20 @@ pub fn say_next_step(path: &Path, found: usize, folder: &ClientFolder) -> ExitCo
         );
     }
     ExitCode::SUCCESS
+}
+
+/// Replaces an earlier signature of the same admin.
+pub fn add_signature(all: &mut Vec<(ClientId, Signature)>, own: AdminSignature) {
+    let bytes = own.signature.try_into();
+    let signature = Signature(bytes.expect("a signature has one length"));
+    all.retain(|(admin, _)| admin.0 != own.admin);
+    all.push((ClientId(own.admin), signature));
+}
+
+pub fn on_the_wire(all: &[(ClientId, Signature)]) -> Vec<AdminSignature> {
+    let encode = |(admin, signature): &(ClientId, Signature)| AdminSignature {
+        admin: admin.0,
+        signature: signature.0.to_vec(),
+    };
+    all.iter().map(encode).collect()
 }

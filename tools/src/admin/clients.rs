@@ -106,6 +106,10 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                     "--no-order needs protocol version 2; switch with `twostep cluster set version=2`"
                 );
             }
+            // Only a change that is submitted now needs the cluster.
+            if how.out.is_none() {
+                quota::warn_of_new_writer(connection, entry)?;
+            }
             let change = if *no_order {
                 Change::SetClientWithoutOrder
             } else {

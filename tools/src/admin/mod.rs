@@ -16,9 +16,11 @@ mod new;
 mod ordering;
 mod quota;
 mod quota_file;
+mod repair_rate;
 mod retention;
 mod retention_file;
 mod settings;
+mod shared_size;
 mod skip;
 mod snapshot;
 mod survey;
@@ -44,6 +46,7 @@ use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use self::quota_file::SignedQuota;
+use self::repair_rate::SignedRepairRate;
 use self::retention_file::SignedRetention;
 use self::settings::Setting;
 pub use self::survey::Survey;
@@ -132,9 +135,10 @@ enum ClusterCommand {
     },
     /// Change the retention, fault tolerance, mode, limits or versions
     Set {
-        /// The settings to change. `retention=7d|500GiB|forever` sets how long operations stay
-        /// readable. `consumer_hold=SIZE` sets how much more the cluster keeps for a lagging named
-        /// consumer. `f=N` and `mode=fab|lean|crash` set the fault tolerance. `version=N` and
+        /// The settings to change. `retention=7d|500GiB|7d,500GiB|forever` sets how long operations
+        /// stay readable. `consumer_hold=SIZE` sets how much more the cluster keeps for a lagging named
+        /// consumer. `repair_rate=SIZE|none` bounds the bytes per second that each node fetches for
+        /// its repair. `f=N` and `mode=fab|lean|crash` set the fault tolerance. `version=N` and
         /// `release=N` complete an upgrade. `time=now` resets the agreed time to this machine's
         /// clock if it has run ahead. `skip_block=HEIGHT` drops the transactions of a block that
         /// the ABCI application cannot execute. You can also set any limit in the cluster file,
@@ -204,6 +208,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
                 return quota::sign(connection, change, signed);
             }
+            if let Some(signed) = SignedRepairRate::read(change, &connection.folder()?)? {
+                return signed.sign(change, &connection.folder()?);
+            }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::sign(change, decision, &connection.folder()?);
             }
@@ -230,6 +237,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             }
             if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
                 return quota::submit(connection, change, &signed);
+            }
+            if let Some(signed) = SignedRepairRate::read(change, &connection.folder()?)? {
+                return signed.submit(connection, change);
             }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, change, &decision);
@@ -297,6 +307,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         } => {
             if let Some(wanted) = retention::Wanted::of(settings, add.len())? {
                 return retention::propose(connection, &wanted, how);
+            }
+            if let ([Setting::RepairRate(rate)], []) = (&settings[..], &add[..]) {
+                return repair_rate::propose(connection, *rate, how);
             }
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
                 return skip::propose(connection, *height, how);

@@ -145,7 +145,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         let lacks_order = heritage.continues_order() && salvage.sources[0].order.is_none();
         if args.backup.len() > 1 || lacks_order || args.restore.changes_backup() {
             backup = args.out.with_extension("backup");
-            salvage.write(&backup, &heritage, progress("copying".to_owned()))?;
+            salvage.write(&backup, &heritage, &progress("copying"))?;
         }
         print_notice!(
             "Copy {} to DIR/backup at each node, before its first start.",

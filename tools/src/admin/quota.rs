@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Error, Result, anyhow, bail, ensure};
 use twostep_crypto::ClientId;
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::consumers::read_state;
@@ -14,6 +14,7 @@ use twostep_engine::__private::quotas::{
 };
 use twostep_engine::__private::retention::{Retention, RetentionRequest};
 use twostep_engine::client::{AdminError, Client, Session};
+use twostep_engine::clients::ClientEntry;
 use twostep_engine::message::admin::ChangeRefused;
 use twostep_engine::node::program::explained;
 
@@ -22,14 +23,17 @@ use super::how::How;
 use super::members::{confirm, show_change};
 use super::ordering::{before, has_rights, page};
 use super::quota_file::{ClientWithQuota, Quota, SignedQuota};
+use super::shared_size::warn_of_shared_size;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 use crate::numbers::grouped;
 
+const FLAG: &str = "--quota";
+
 pub fn propose(connection: &Connection, wanted: ClientWithQuota, how: &How) -> Result<ExitCode> {
-    check_cluster(connection)?;
+    check_cluster(connection, FLAG)?;
     show(connection, &wanted)?;
-    warn_of_retention(connection, wanted.quota)?;
+    warn_of_retention(connection, &wanted)?;
     how.ask_at_terminal()?;
     let folder = connection.folder()?;
     connection.with_session(async |client, session| {
@@ -54,8 +58,9 @@ pub fn propose(connection: &Connection, wanted: ClientWithQuota, how: &How) -> R
 pub fn sign(connection: &Connection, path: &Path, mut signed: SignedQuota) -> Result<ExitCode> {
     print_notice!("you sign change {}:", signed.number);
     show(connection, &signed.wanted)?;
-    let quota = signed.wanted.quota;
-    match check_cluster(connection).and_then(|()| warn_of_retention(connection, quota)) {
+    match check_cluster(connection, FLAG)
+        .and_then(|()| warn_of_retention(connection, &signed.wanted))
+    {
         // The key of an admin may be on a machine without a network.
         Err(error) if Status::of(&error) == Some(Status::Busy) => print_notice!(
             "the cluster does not answer, so the folder may not know its last changes: {}",
@@ -72,14 +77,14 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedQuota) -> Re
 }
 
 pub fn submit(connection: &Connection, path: &Path, signed: &SignedQuota) -> Result<ExitCode> {
-    check_cluster(connection)?;
+    check_cluster(connection, FLAG)?;
     let found = signed.signatures.len();
     let needed = connection.configuration()?.admins().needed;
     ensure!(
         found >= needed,
         refused(&lacks_signatures(path, found, needed))
     );
-    warn_of_retention(connection, signed.wanted.quota)?;
+    warn_of_retention(connection, &signed.wanted)?;
     connection.with_session(async |client, session| {
         let (changes, _) = page(session, signed.wanted.id()).await?;
         if signed.number <= changes && holds(client, session, &signed.wanted).await? {
@@ -115,15 +120,15 @@ async fn usage_of(session: &Session, client: ClientId) -> Result<ClientUsage> {
     Ok(own.unwrap_or_default())
 }
 
-/// Also brings the admin's directory to the present epoch.
-fn check_cluster(connection: &Connection) -> Result<()> {
+/// Refuses `what` before protocol version 5. Also brings the admin's directory to the present epoch.
+pub fn check_cluster(connection: &Connection, what: &str) -> Result<()> {
     connection.follow()?;
     let version = connection.configuration()?.version();
     let needed = Rule::Quotas.since();
     ensure!(
         Rule::Quotas.holds_in(version),
         refused(&format!(
-            "--quota needs protocol version {needed}, and the cluster has version {version}; switch with `twostep cluster set version={needed}`"
+            "{what} needs protocol version {needed}, and the cluster has version {version}; switch with `twostep cluster set version={needed}`"
         ))
     );
     check_is_admin(&connection.folder()?).map_err(|why| refused(&why.to_string()).into())
@@ -138,14 +143,42 @@ fn show(connection: &Connection, wanted: &ClientWithQuota) -> Result<()> {
     Ok(())
 }
 
-fn warn_of_retention(connection: &Connection, quota: Quota) -> Result<()> {
-    if quota.0.is_none() {
-        return Ok(());
-    }
+fn present_retention(connection: &Connection) -> Result<Option<Retention>> {
     let state =
         connection.with_pool(async |pool| Ok(read_state(pool, &RetentionRequest::Show).await?))?;
-    let why = match state.setting.map(|setting| setting.retention) {
-        Some(Retention::Seconds(_)) => return Ok(()),
+    Ok(state.setting.map(|setting| setting.retention))
+}
+
+/// Warns if a client that is added without `--quota` could push others out of a retention by size. It
+/// keeps the quota that it has.
+pub fn warn_of_new_writer(connection: &Connection, entry: ClientEntry) -> Result<()> {
+    if entry.read_only || !Rule::Quotas.holds_in(connection.configuration()?.version()) {
+        return Ok(());
+    }
+    let Some(size) = present_retention(connection)?.and_then(Retention::bytes) else {
+        return Ok(());
+    };
+    connection.with_session(async |client, session| {
+        let usage = usage_of(session, entry.public.client_id()).await?;
+        let wanted = ClientWithQuota {
+            entry,
+            reads_order: true,
+            quota: Quota(usage.quota_bytes),
+        };
+        warn_of_shared_size(client, session, size, Some(&wanted)).await
+    })
+}
+
+fn warn_of_retention(connection: &Connection, wanted: &ClientWithQuota) -> Result<()> {
+    let retention = present_retention(connection)?;
+    if let Some(size) = retention.and_then(Retention::bytes) {
+        connection.with_session(async |client, session| {
+            warn_of_shared_size(client, session, size, Some(wanted)).await
+        })?;
+    }
+    let why = match retention {
+        _ if wanted.quota.0.is_none() => return Ok(()),
+        Some(Retention::Seconds(_) | Retention::Both { .. }) => return Ok(()),
         Some(Retention::Bytes(_)) => "only the appends of other clients push old operations out",
         Some(Retention::Forever) => "it keeps all operations",
         None => "the cluster has not agreed on one",
@@ -185,25 +218,30 @@ async fn order(client: &Client, session: &Session, signed: &SignedQuota) -> Resu
         ClusterAnswer::Refused(refusal) => refusal,
         other => bail!("the cluster answered {other:?} to the change"),
     };
+    Err(refusal_as_error(client, refusal, signed.signatures.len()))
+}
+
+/// `signatures`: how many the refused change had.
+pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: usize) -> Error {
     let needed = client.configuration().admins().needed;
-    bail!(AdminError::Refused(match refusal {
-        ClusterRefusal::TooFewSignatures if signed.signatures.len() < needed => {
-            ChangeRefused::Signatures {
-                needed: needed as u64,
-            }
-        }
+    Error::from(AdminError::Refused(match refusal {
+        ClusterRefusal::TooFewSignatures if signatures < needed => ChangeRefused::Signatures {
+            needed: needed as u64,
+        },
         ClusterRefusal::TooFewSignatures => ChangeRefused::BadSignature,
         ClusterRefusal::Malformed => ChangeRefused::Malformed,
         ClusterRefusal::NotAdmin => ChangeRefused::NotAdmin,
         ClusterRefusal::Number { next } => ChangeRefused::Number { next },
         ClusterRefusal::Full { max } => ChangeRefused::Full { max },
         ClusterRefusal::UnknownClient => ChangeRefused::UnknownClient,
-        ClusterRefusal::Learner => bail!(refused(
-            "a learner of an ABCI chain must stay able to order blocks, so it can neither have a quota nor be read-only"
-        )),
+        ClusterRefusal::Learner => {
+            return Error::from(refused(
+                "a learner of an ABCI chain must stay able to order blocks, so it can neither have a quota nor be read-only",
+            ));
+        }
     }))
 }
 
-fn refused(why: &str) -> Failure {
+pub fn refused(why: &str) -> Failure {
     Failure(Status::Refused, format!("nothing changed: {why}"))
 }

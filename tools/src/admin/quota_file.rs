@@ -15,7 +15,9 @@ use twostep_engine::clients::ClientEntry;
 use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClientFolder, file, units};
 
-use super::change_file::{SignatureEntry, check_cluster, cluster_id, say_next_step};
+use super::change_file::{
+    SignatureEntry, add_signature, check_cluster, cluster_id, on_the_wire, say_next_step,
+};
 
 /// In bytes. Its text is a size, or `none`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -149,20 +151,13 @@ impl SignedQuota {
     pub fn sign(&mut self, admin: &ClientFolder) {
         let scope = admin.cluster.configuration.shared_scope();
         let own = AdminSignature::new(self.change(), &scope, &admin.identity);
-        let bytes = own.signature.try_into();
-        let signature = Signature(bytes.expect("a signature has one length"));
-        self.signatures.retain(|(admin, _)| admin.0 != own.admin);
-        self.signatures.push((ClientId(own.admin), signature));
+        add_signature(&mut self.signatures, own);
     }
 
     pub fn request(&self) -> ClusterRequest {
-        let encode = |(admin, signature): &(ClientId, Signature)| AdminSignature {
-            admin: admin.0,
-            signature: signature.0.to_vec(),
-        };
         ClusterRequest::Change {
             change: self.change(),
-            signatures: self.signatures.iter().map(encode).collect(),
+            signatures: on_the_wire(&self.signatures),
         }
     }
 

@@ -11,6 +11,8 @@ use twostep_engine::__private::retention::{
     Retention, RetentionAnswer, RetentionChange, RetentionRefusal, RetentionRequest,
     RetentionSetting, RetentionState,
 };
+use twostep_engine::__private::streams::is_at_end;
+use twostep_engine::__private::{Rule, first_decree_under};
 use twostep_engine::SessionPool;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::program::explained;
@@ -22,6 +24,7 @@ use super::how::How;
 use super::members::confirm;
 use super::retention_file::SignedRetention;
 use super::settings::{Setting, wall_clock};
+use super::shared_size::warn_of_shared_size;
 use super::survey::Survey;
 use crate::backup::make_snapshot;
 use crate::connection::Connection;
@@ -90,7 +93,7 @@ pub fn propose(connection: &Connection, wanted: &Wanted, how: &How) -> Result<Ex
         ))
     );
     explain(connection, now, setting)?;
-    if may_shorten(now.setting, setting) && !how.yes {
+    if setting.may_shorten(now.setting) && !how.yes {
         confirm()?;
     }
     let number = now.changes + 1;
@@ -139,7 +142,7 @@ pub fn submit(connection: &Connection, path: &Path, signed: &SignedRetention) ->
     );
     explain(connection, now, signed.change.setting)?;
     // More may go now than the signers saw.
-    if may_shorten(now.setting, signed.change.setting) && io::stdin().is_terminal() {
+    if signed.change.setting.may_shorten(now.setting) && io::stdin().is_terminal() {
         confirm()?;
     }
     order(connection, now, signed)
@@ -153,18 +156,15 @@ fn present_state(connection: &Connection) -> Result<RetentionState> {
     Ok(now)
 }
 
-/// Whether some operation could go earlier. A time and a size cannot be compared.
-fn may_shorten(now: Option<RetentionSetting>, next: RetentionSetting) -> bool {
-    let holds_less = now.is_some_and(|now| next.consumer_hold < now.consumer_hold);
-    match (now.map(|now| now.retention), next.retention) {
-        (_, Retention::Forever) => false,
-        (Some(Retention::Seconds(now)), Retention::Seconds(next))
-        | (Some(Retention::Bytes(now)), Retention::Bytes(next)) => next < now || holds_less,
-        _ => true,
-    }
-}
-
 fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting) -> Result<()> {
+    let version = connection.configuration()?.version();
+    let needed = Rule::AgeAndSize.since();
+    ensure!(
+        next.retention.is_known_in(version),
+        refused(&format!(
+            "a retention with both an age and a size needs protocol version {needed}, and the cluster has version {version}; switch with `twostep cluster set version={needed}`"
+        ))
+    );
     let before = now
         .setting
         .map_or_else(|| "as each node's options say".to_owned(), setting_in_words);
@@ -172,9 +172,22 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
         "  before: retention = {before}\n  after:  retention = {}",
         setting_in_words(next)
     );
-    let transport = connection.folder()?.cluster.carrier.transport;
+    let folder = connection.folder()?;
+    let transport = folder.cluster.carrier.transport;
+    let first_marked = first_decree_under(Rule::AgreedRetention, &folder).unwrap_or(1);
+    if next.may_shorten(now.setting) && now.expired + 1 < first_marked {
+        print_notice!(
+            "  the operations from before protocol version 4, up to decree {}, count too. THIS DELETES those of them that are beyond the new retention",
+            first_marked - 1
+        );
+    }
+    if let Some(bytes) = next.retention.bytes() {
+        connection.with_session(async |client, session| {
+            warn_of_shared_size(client, session, bytes, None).await
+        })?;
+    }
     connection.with_pool(async |pool| {
-        if may_shorten(now.setting, next) {
+        if next.may_shorten(now.setting) {
             show_loss(pool, now, next).await?;
         }
         warn_of_own_options(
@@ -216,6 +229,13 @@ async fn show_loss(pool: &SessionPool, now: RetentionState, next: RetentionSetti
                 one.client(),
                 one.cursor()
             );
+        } else if one.cursor().decree.0 == then.expired && !is_at_end(one.cursor()) {
+            print_notice!(
+                "  decree {} stays on disk until consumer {:?} of client {} commits a later cursor",
+                then.expired,
+                one.name(),
+                one.client()
+            );
         }
     }
     Ok(())
@@ -225,13 +245,11 @@ fn warn_of_own_options(survey: &Survey, agreed: Retention) {
     let usual = NodeOptions::default();
     for (node, own) in survey.own_retentions() {
         let is_set = (own.order_bytes, own.order_age_s) != (usual.order_bytes, usual.order_age_s);
-        let is_within = match agreed {
-            Retention::Forever => true,
-            Retention::Seconds(seconds) => (1..=seconds).contains(&own.order_age_s),
-            Retention::Bytes(bytes) => {
-                own.order_bytes != usual.order_bytes && (1..=bytes).contains(&own.order_bytes)
-            }
-        };
+        let is_younger = |seconds| (1..=seconds).contains(&own.order_age_s);
+        let is_smaller =
+            |bytes| own.order_bytes != usual.order_bytes && (1..=bytes).contains(&own.order_bytes);
+        let is_within =
+            agreed.seconds().is_none_or(is_younger) && agreed.bytes().is_none_or(is_smaller);
         if is_set && !is_within {
             print_notice!(
                 "  WARNING: node {node} may keep more, because it has order_bytes = {} and order_age_s = {}. To free that space, remove both options and restart it",
@@ -262,7 +280,7 @@ fn order(
         other => bail!("the cluster answered {other:?} to the change"),
     })?;
     print_line!("retention = {}", setting_in_words(setting));
-    if may_shorten(now.setting, setting) {
+    if setting.may_shorten(now.setting) {
         free_space(connection)?;
     }
     Ok(ExitCode::SUCCESS)

@@ -13,6 +13,7 @@ use twostep_engine::node::file::unknown_key;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::Timestamp;
 
+use super::repair_rate::{self, RepairRate};
 use crate::arguments::{Mode, snapshot_bytes};
 
 /// The keys that are no limits.
@@ -25,6 +26,7 @@ const KEYS: &[&str] = &[
     "skip_block",
     "retention",
     "consumer_hold",
+    repair_rate::KEY,
 ];
 
 /// The limits that can only grow.
@@ -45,6 +47,8 @@ pub enum Setting {
     /// These two stand apart from the others, and end no epoch.
     Retention(Retention),
     ConsumerHold(u64),
+    /// It stands alone, and ends no epoch.
+    RepairRate(RepairRate),
 }
 
 impl FromStr for Setting {
@@ -61,6 +65,7 @@ impl FromStr for Setting {
             "skip_block" => Setting::SkipBlock(value.parse().map_err(no_number)?),
             "retention" => Setting::Retention(value.parse()?),
             "consumer_hold" => Setting::ConsumerHold(twostep_engine::node::units::size(value)?),
+            repair_rate::KEY => Setting::RepairRate(value.parse()?),
             "time" if value == "now" => Setting::Time,
             "time" => return Err("expected time=now: the clock of this machine".to_owned()),
             "mode" => {
@@ -95,6 +100,7 @@ impl Setting {
             Setting::Time
             | Setting::SkipBlock(_)
             | Setting::Retention(_)
+            | Setting::RepairRate(_)
             | Setting::ConsumerHold(_) => false,
         }
     }
@@ -121,6 +127,7 @@ impl Setting {
             // The encoding of the successor says it.
             Setting::Time => {}
             Setting::SkipBlock(_) => bail!("give skip_block a command of its own"),
+            Setting::RepairRate(_) => bail!("give repair_rate a command of its own"),
             Setting::Retention(_) | Setting::ConsumerHold(_) => {
                 bail!("give the retention a command of its own")
             }

@@ -17,6 +17,7 @@ use twostep_engine::types::Epoch;
 use twostep_net::Transport;
 
 use super::members;
+use super::repair_rate::{self, RepairRate};
 use super::survey::Survey;
 use crate::connection::Connection;
 
@@ -98,6 +99,10 @@ pub async fn show_all(
     let transport = connection.folder()?.cluster.carrier.transport;
     let survey = Survey::take(client.cluster(), transport);
     let waiting = Waiting::ask(&session).await;
+    let repair_rate = match Rule::ClusterRequests.holds_in(client.configuration().version()) {
+        true => RepairRate::ask(&session).await?,
+        false => RepairRate(None),
+    };
     // The pool may open a session of its own, and the client may be limited to one.
     drop(session);
     let retention = match Rule::AgreedRetention.holds_in(client.configuration().version()) {
@@ -110,12 +115,16 @@ pub async fn show_all(
         let mut shown = to_json(&survey, waits);
         shown["retention"] = retention.map(|it| it.retention.to_string()).into();
         shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
+        shown[repair_rate::KEY] = repair_rate.0.into();
         print_line!("{shown}");
         return Ok(ExitCode::SUCCESS);
     }
     let shown = members::show(cluster, Some(cluster.leader));
     if let Some(setting) = retention {
         print_line!("  retention = {}", setting_in_words(setting));
+    }
+    if repair_rate.0.is_some() {
+        print_line!("  {} = {repair_rate}", repair_rate::KEY);
     }
     print_line!("cluster {}", now.shared_scope().cluster());
     print_line!("anchor {}", now.cluster());

@@ -200,7 +200,7 @@ async fn produce(
     let _passed_on = pass_on(request)?;
     let ended = order.sequencer.append(head, operations).await;
     let produced = ended.ok_or_else(Problem::ending)?;
-    let produced = produced.map_err(|error| Failure::from(error).or_throttled(&order.sessions))?;
+    let produced = produced.map_err(|error| Failure::from(error).explained(&order.sessions))?;
     count(
         order,
         began,

@@ -114,6 +114,10 @@ rules! {
     RefusedAppends = 5,
     /// Learners remain in an epoch that has ended until its state is safe in the next one.
     SafeState = 5,
+    /// A retention may have both an age and a size.
+    AgeAndSize = 5,
+    /// Learners know where the operations of the last expired decree end, so they can delete that one, too.
+    Erasure = 5,
 }
 
 /// An epoch needs a newer program.

@@ -17,11 +17,13 @@ pub async fn reached_decree(client: &Client, wanted: Decree) -> Result<Decree, F
     client.reached_decree(wanted).await
 }
 
+/// Returns a cursor that the same operations follow, and from which a follower can begin.
+///
 /// # Errors
 /// If the learners say that a follower cannot begin after this cursor.
-pub async fn check_kept(client: &Client, cursor: Cursor) -> Result<(), FollowError> {
+pub async fn check_kept(client: &Client, cursor: Cursor) -> Result<Cursor, FollowError> {
     if !Rule::OrderOnDisk.holds_in(client.version()) {
-        return Ok(());
+        return Ok(cursor);
     }
     client.check_kept(cursor).await
 }

@@ -9,6 +9,7 @@ use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::open_transactions::TransactionImage;
 use crate::execution::registry::Registry;
 use crate::execution::session::SessionReader;
+use crate::execution::settings::AgreedSettings;
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
 use crate::execution::table_frame::TableFrame;
@@ -32,6 +33,10 @@ impl<S: StateMachine> Executor<S> {
         image.retention = self.stream().retention().image();
         let usage = self.stream().usage().image();
         image.tables = usage.into_iter().map(TableFrame::Usage).collect();
+        let settings = *self.stream().settings();
+        if settings != AgreedSettings::default() {
+            image.tables.push_back(TableFrame::Settings(settings));
+        }
         image
     }
 
@@ -97,6 +102,7 @@ impl<S: StateMachine> Executor<S> {
         self.sessions = sessions;
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
         *self.recent.shared().usage() = std::mem::take(&mut self.transactions.loaded_usage);
+        *self.recent.shared().settings() = self.transactions.loaded_settings;
         self.registry.install(registry);
         if self.schedule.is_base(decree) {
             // An image omits a table that no decree has used yet.
@@ -137,6 +143,8 @@ impl<S: StateMachine> Executor<S> {
         old.transactions.loaded_retention = retention;
         let usage = std::mem::take(&mut *old.stream().usage());
         old.transactions.loaded_usage = usage;
+        let settings = *old.stream().settings();
+        old.transactions.loaded_settings = settings;
         self.machine = old.machine;
         self.machine.enter_version(self.version);
         self.machine.enter_epoch(self.registry.configuration());
@@ -179,6 +187,7 @@ impl<S: StateMachine> Executor<S> {
                 .loaded_usage
                 .drop_quotas_of_unlisted(self.registry.clients());
             *self.stream().usage() = tables.loaded_usage;
+            *self.stream().settings() = tables.loaded_settings;
         }
         tables.producers.fence_all(&self.scope);
         self.transactions.producers = tables.producers;

@@ -311,7 +311,10 @@ impl<S: StateMachine> Executor<S> {
             hasher.update(&state.0);
         }
         if Rule::AgreedRetention.holds_in(self.version) {
-            let weight = self.recent.weight(batch, length);
+            let mut weight = self.recent.weight(batch, length);
+            if !Rule::Erasure.holds_in(self.version) {
+                weight.operations_end = None;
+            }
             self.stream().retention().on_decree(decree, time, weight);
             self.count_usage(decree);
             self.meter_decree(decree, batch);

@@ -52,6 +52,7 @@ impl<S: StateMachine> Executor<S> {
             true
         } else if Rule::AgreedRetention.holds_in(self.version)
             && let Some(request) = RetentionRequest::parse_question(question)
+            && request.is_known_in(self.version)
         {
             let table = self.recent.shared().retention();
             table
@@ -61,8 +62,7 @@ impl<S: StateMachine> Executor<S> {
         } else if Rule::ClusterRequests.holds_in(self.version)
             && let Some(request) = ClusterRequest::bytes_in(question)
         {
-            let usage = self.recent.shared().usage();
-            management::read(&self.registry, &usage, client, request)
+            management::read(&self.registry, self.recent.shared(), client, request)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else {

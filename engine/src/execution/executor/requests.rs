@@ -318,7 +318,8 @@ impl<S: StateMachine> Executor<S> {
                             .execute(context, &self.scope, request)
                             .write(bytes_max, reply),
                         None if Rule::AgreedRetention.holds_in(self.version)
-                            && let Some(request) = RetentionRequest::parse(operation) =>
+                            && let Some(request) = RetentionRequest::parse(operation)
+                            && request.is_known_in(self.version) =>
                         {
                             let registry = &self.registry;
                             let mut table = self.recent.shared().retention();
@@ -334,8 +335,8 @@ impl<S: StateMachine> Executor<S> {
                         None if Rule::ClusterRequests.holds_in(self.version)
                             && ClusterRequest::is_meant_by(operation) =>
                         {
-                            let mut usage = self.recent.shared().usage();
-                            management::execute(&mut self.registry, &mut usage, client, operation)
+                            let tables = self.recent.shared();
+                            management::execute(&mut self.registry, tables, client, operation)
                                 .write(bytes_max, reply);
                         }
                         None => {

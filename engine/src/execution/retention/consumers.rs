@@ -76,6 +76,13 @@ impl Consumers {
         later.next().map(|(decree, _)| *decree)
     }
 
+    /// The places of the consumers that stand in this decree.
+    pub fn places_in(&self, decree: u64) -> impl Iterator<Item = Place> {
+        let later = self.by_decree.range((decree, ConsumerId::default())..);
+        let within = later.take_while(move |(at, _)| *at == decree);
+        within.map(|(_, id)| self.all[id].place)
+    }
+
     /// Whether another client has a consumer of this name.
     pub fn has_peer(&self, id: &ConsumerId) -> bool {
         let before = self.all.range(..id).next_back();

@@ -32,6 +32,9 @@ pub(super) struct Mark {
     pub time: u64,
     /// The sum of the steps of the agreed time that have counted. Nanoseconds.
     pub uptime: u64,
+    /// As in [`Weight`]. Snapshots have it in their [extension](super::image).
+    #[serde(skip)]
+    pub operations_end: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +73,7 @@ impl Marks {
         }
         self.now.time += step;
         self.now.decree = decree;
+        self.now.operations_end = weight.operations_end;
         self.now.bytes += weight.counted;
         self.unmarked_waste += weight.wasted;
         if weight.counted > 0 || self.unmarked_waste >= UNMARKED_WASTE_MAX {
@@ -117,16 +121,17 @@ impl Marks {
         self.kept.truncate(len);
     }
 
-    fn age_of(&self, mark: &Mark) -> u64 {
+    pub fn age_of(&self, mark: &Mark) -> u64 {
         (self.now.time - mark.time).min(self.now.uptime - mark.uptime)
     }
 
     /// The kept marks that lie beyond this retention.
     pub fn beyond(&self, retention: Retention) -> &[Mark] {
-        let count = self.kept.partition_point(|mark| match retention {
-            Retention::Forever => false,
-            Retention::Seconds(seconds) => self.age_of(mark) > nanos(Duration::from_secs(seconds)),
-            Retention::Bytes(bytes) => self.now.bytes - mark.bytes >= bytes,
+        let age = retention.age().map(nanos);
+        let bytes = retention.bytes();
+        let count = self.kept.partition_point(|mark| {
+            age.is_some_and(|age| self.age_of(mark) > age)
+                || bytes.is_some_and(|bytes| self.now.bytes - mark.bytes >= bytes)
         });
         &self.kept[..count]
     }
@@ -140,6 +145,18 @@ impl Marks {
             *earlier.last().unwrap_or(&self.expired),
             later.first().copied(),
         )
+    }
+
+    /// About what all decrees up to this one count, if those between two marks count alike.
+    pub fn bytes_up_to(&self, decree: u64) -> u64 {
+        let (before, after) = self.around(decree);
+        let Some(after) = after else {
+            return before.bytes;
+        };
+        let passed = u128::from(decree.saturating_sub(before.decree));
+        let share = u128::from(after.bytes - before.bytes) * passed
+            / u128::from(after.decree - before.decree).max(1);
+        before.bytes + u64::try_from(share).expect("a share is less than the whole")
     }
 
     pub fn expire_up_to(&mut self, mark: Mark) {

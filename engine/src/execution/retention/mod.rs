@@ -4,6 +4,7 @@
 //! operations have expired, so all learners agree on that. `node/order/retention/` deletes the files.
 
 mod consumers;
+pub(crate) mod erasure;
 mod image;
 mod marks;
 mod requests;
@@ -11,10 +12,14 @@ pub(crate) mod setting;
 pub(crate) mod weight;
 pub(crate) mod wire;
 
+use std::ops::Range;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use twostep_protocol::__private::Rule;
 
 use self::consumers::{CommitRate, Consumers};
+use self::erasure::Erasure;
 pub(crate) use self::image::{FRAME_PREFIX, RetentionFrame};
 use self::marks::{Mark, Marks, nanos, tick};
 use self::setting::{Retention, RetentionSetting, only_orders};
@@ -29,6 +34,7 @@ const MARKS_RESERVED: usize = 512;
 #[derive(Debug, Default)]
 pub(crate) struct RetentionTable {
     head: Head,
+    erasure: Erasure,
     consumers: Consumers,
 }
 
@@ -44,6 +50,18 @@ struct Head {
     rate: CommitRate,
     /// The decrees of the last two images that were made to free space, ascending.
     freeing_images: [u64; 2],
+}
+
+/// The limits for the decrees that have no marks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnmarkedShare {
+    pub last: u64,
+    /// What their newest operations may count.
+    pub bytes: Option<u64>,
+    /// The earliest agreed time that is within the retention.
+    pub since: Option<Duration>,
+    /// The decree of the slowest named consumer.
+    pub held_from: Option<u64>,
 }
 
 impl RetentionTable {
@@ -113,20 +131,6 @@ impl RetentionTable {
             .setting()
             .and_then(|it| marks.beyond(it.retention).last());
         beyond.unwrap_or(&marks.expired).decree
-    }
-
-    /// Whether journals may still hold expired decrees. They keep all after the second newest snapshot.
-    pub fn wants_snapshot(&self) -> bool {
-        self.head.marks.expired.decree > self.head.freeing_images[0]
-    }
-
-    /// Returns whether an image follows this empty checkpoint decree (`engine/docs/gate.md`).
-    pub fn take_snapshot_wish(&mut self, decree: Decree) -> bool {
-        let is_wanted = self.wants_snapshot();
-        if is_wanted {
-            self.head.freeing_images = [self.head.freeing_images[1], decree.0];
-        }
-        is_wanted
     }
 
     /// Admins have set the agreed time back.
@@ -224,6 +228,31 @@ impl RetentionTable {
                 .last()?
                 .decree,
         )
+    }
+
+    /// About what these decrees count.
+    pub fn bytes_of(&self, decrees: &Range<u64>) -> u64 {
+        let up_to = |end: u64| self.head.marks.bytes_up_to(end.saturating_sub(1));
+        up_to(decrees.end).saturating_sub(up_to(decrees.start))
+    }
+
+    /// What the retention leaves to the decrees from before protocol version 4. None if it keeps them
+    /// all, or if they have expired with a mark.
+    pub fn unmarked_share(&self) -> Option<UnmarkedShare> {
+        let marks = &self.head.marks;
+        let retention = self.setting()?.retention;
+        let last = self.head.unmarked;
+        // Without a mark, nothing tells how much of their age was an outage.
+        let first_mark = retention.age().zip(marks.kept.first());
+        let share = UnmarkedShare {
+            last,
+            bytes: (retention.bytes()).map(|bytes| bytes.saturating_sub(marks.now.bytes)),
+            since: first_mark.map(|(age, mark)| {
+                Duration::from_nanos(mark.time + marks.age_of(mark)).saturating_sub(age)
+            }),
+            held_from: self.consumers.first_from(0),
+        };
+        (marks.expired.decree < last).then_some(share)
     }
 
     /// The first decree that the kept marks cover.

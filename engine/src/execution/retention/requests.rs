@@ -1,5 +1,7 @@
 //! Answers the requests about the retention and about named consumers.
 
+use twostep_protocol::__private::Rule;
+
 use super::RetentionTable;
 use super::setting::{AdminSignature, RetentionChange};
 use super::wire::{ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest};
@@ -7,7 +9,7 @@ use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::execution::producers::wire::{Place, is_valid_name};
 use crate::execution::state_machine::Context;
-use crate::types::ClientId;
+use crate::types::{ClientId, Decree};
 
 /// The most consumers in one answer. A decree may hold many requests for a list.
 const PAGE_CONSUMERS: usize = 32;
@@ -24,7 +26,7 @@ impl RetentionTable {
         let is_admin = epoch.admins().get(client).is_some();
         let done = match request {
             RetentionRequest::Set { change, signatures } if is_admin => {
-                self.set(change, &signatures, epoch)
+                self.set(change, &signatures, epoch, context.decree)
             }
             RetentionRequest::Commit {
                 name,
@@ -66,6 +68,7 @@ impl RetentionTable {
         change: RetentionChange,
         signatures: &[AdminSignature],
         epoch: &Configuration,
+        decree: Decree,
     ) -> Result<(), RetentionRefusal> {
         let next = self.head.changes + 1;
         if !change.setting.is_valid() {
@@ -76,6 +79,9 @@ impl RetentionTable {
         }
         if !change.is_signed(signatures, epoch) {
             return Err(RetentionRefusal::TooFewSignatures);
+        }
+        if Rule::Erasure.holds_in(epoch.version()) && change.setting.may_shorten(self.setting()) {
+            self.erasure.shortened_in = decree.0;
         }
         self.head.changes = next;
         self.head.setting = Some(change.setting);

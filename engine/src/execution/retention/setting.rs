@@ -27,13 +27,20 @@ const BYTES: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-/// How long an operation stays readable. Its text is `forever`, a time such as `7d`, or a size such as `500GiB`.
+/// How long an operation stays readable. Its text is `forever`, a time such as `7d`, a size such as `500GiB`,
+/// or both, as in `7d,500GiB`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retention {
     Forever,
     Seconds(u64),
     /// Until later operations count this much.
     Bytes(u64),
+    /// Until either limit is passed. Programs of release 0.4.0 cannot read this variant, so answers and
+    /// snapshots [split it](Retention::take_size).
+    Both {
+        seconds: u64,
+        bytes: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +58,21 @@ impl RetentionSetting {
     };
 
     pub fn is_valid(self) -> bool {
-        !matches!(self.retention, Retention::Seconds(0) | Retention::Bytes(0))
+        self.retention.seconds() != Some(0) && self.retention.bytes() != Some(0)
+    }
+
+    /// Whether some operation could go earlier than under the setting `before`.
+    pub fn may_shorten(self, before: Option<RetentionSetting>) -> bool {
+        let Some(before) = before else {
+            return self.retention != Retention::Forever;
+        };
+        let is_less = |limit: fn(Retention) -> Option<u64>| {
+            let before = limit(before.retention);
+            limit(self.retention).is_some_and(|new| before.is_none_or(|before| new < before))
+        };
+        is_less(Retention::seconds)
+            || is_less(Retention::bytes)
+            || self.retention != Retention::Forever && self.consumer_hold < before.consumer_hold
     }
 }
 
@@ -66,18 +87,53 @@ pub fn only_orders(cluster: &Configuration) -> bool {
 }
 
 impl Retention {
-    pub fn age(self) -> Option<Duration> {
+    pub fn of(seconds: Option<u64>, bytes: Option<u64>) -> Retention {
+        match (seconds, bytes) {
+            (None, None) => Retention::Forever,
+            (Some(seconds), None) => Retention::Seconds(seconds),
+            (None, Some(bytes)) => Retention::Bytes(bytes),
+            (Some(seconds), Some(bytes)) => Retention::Both { seconds, bytes },
+        }
+    }
+
+    pub fn seconds(self) -> Option<u64> {
         match self {
-            Retention::Seconds(seconds) => Some(Duration::from_secs(seconds)),
+            Retention::Seconds(seconds) | Retention::Both { seconds, .. } => Some(seconds),
             Retention::Forever | Retention::Bytes(_) => None,
         }
     }
-}
 
-impl FromStr for Retention {
-    type Err = String;
+    pub fn bytes(self) -> Option<u64> {
+        match self {
+            Retention::Bytes(bytes) | Retention::Both { bytes, .. } => Some(bytes),
+            Retention::Forever | Retention::Seconds(_) => None,
+        }
+    }
 
-    fn from_str(text: &str) -> Result<Retention, String> {
+    pub fn age(self) -> Option<Duration> {
+        self.seconds().map(Duration::from_secs)
+    }
+
+    /// Whether a cluster of this protocol version can have it.
+    pub fn is_known_in(self, version: u32) -> bool {
+        !matches!(self, Retention::Both { .. }) || Rule::AgeAndSize.holds_in(version)
+    }
+
+    /// If it has both limits, leaves only the age, and returns the size.
+    pub(super) fn take_size(&mut self) -> Option<u64> {
+        let Retention::Both { seconds, bytes } = *self else {
+            return None;
+        };
+        *self = Retention::Seconds(seconds);
+        Some(bytes)
+    }
+
+    /// Undoes [`take_size`](Self::take_size).
+    pub(super) fn add_size(&mut self, taken: Option<u64>) {
+        *self = Retention::of(self.seconds(), taken.or(self.bytes()));
+    }
+
+    fn parse_limit(text: &str) -> Result<Retention, String> {
         let wrong = |cause: &str| {
             format!(
                 "{text:?} {cause}; expected a time such as 7d, a size such as 500GiB, or forever"
@@ -104,10 +160,36 @@ impl FromStr for Retention {
     }
 }
 
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Retention, String> {
+        // `1,000MB` and `1,5GB` are single numbers.
+        let is_pair = |(first, _): &(&str, &str)| first.trim_end().ends_with(char::is_alphabetic);
+        let Some((first, second)) = text.split_once(',').filter(is_pair) else {
+            return Retention::parse_limit(text);
+        };
+        let first = Retention::parse_limit(first.trim())?;
+        match (first, Retention::parse_limit(second.trim())?) {
+            (Retention::Seconds(seconds), Retention::Bytes(bytes))
+            | (Retention::Bytes(bytes), Retention::Seconds(seconds)) => {
+                Ok(Retention::Both { seconds, bytes })
+            }
+            _ => Err(format!(
+                "{text:?} has two limits; expected one time and one size, such as 7d,500GiB"
+            )),
+        }
+    }
+}
+
 impl fmt::Display for Retention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (number, units) = match *self {
             Retention::Forever => return f.write_str("forever"),
+            Retention::Both { seconds, bytes } => {
+                let age = Retention::Seconds(seconds);
+                return write!(f, "{age},{}", Retention::Bytes(bytes));
+            }
             Retention::Seconds(seconds) => (seconds, &SECONDS[..]),
             Retention::Bytes(bytes) => (bytes, &BYTES[..]),
         };

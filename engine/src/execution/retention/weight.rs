@@ -16,11 +16,14 @@ pub(crate) struct Weight {
     pub counted: u64,
     /// About what the decree takes on disk beyond that.
     pub wasted: u64,
+    /// The index after that of its last operation. None before protocol version 5.
+    pub operations_end: Option<u32>,
 }
 
 /// What the executor counts while it runs a decree. That saves most decrees a second pass.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
+    /// Up to the last one with an operation.
     requests: usize,
     pub bytes: u64,
 }
@@ -37,7 +40,9 @@ impl Tally {
 
     fn of(note: &Note, batch: &Batch) -> Tally {
         let mut tally = Tally::default();
-        note.operations_in(batch, |_, _, operation| tally.add(1, &[operation]));
+        note.operations_in(batch, |index, _, operation| {
+            tally.add(index as usize + 1 - tally.requests, &[operation]);
+        });
         tally
     }
 
@@ -51,13 +56,14 @@ impl Tally {
 impl Weight {
     /// `length` is that of the body, as all learners count it.
     pub fn of(note: &Note, batch: &Batch, length: usize, tally: Tally) -> Weight {
-        let mut counted = if tally.covers(note, batch) {
-            tally.bytes
+        let tally = if tally.covers(note, batch) {
+            tally
         } else {
-            Tally::of(note, batch).bytes
+            Tally::of(note, batch)
         };
         #[cfg(test)]
-        assert_eq!(counted, Tally::of(note, batch).bytes, "both ways agree");
+        assert_eq!(tally, Tally::of(note, batch), "both ways agree");
+        let mut counted = tally.bytes;
         if counted > 0 {
             counted += DECREE_BYTES;
         }
@@ -65,6 +71,7 @@ impl Weight {
         Weight {
             counted,
             wasted: (stored as u64).saturating_sub(counted),
+            operations_end: u32::try_from(tally.requests).ok(),
         }
     }
 }

@@ -5,11 +5,12 @@
 //! question   MARK | request              a read without an order
 //! ```
 //!
-//! The position of a variant is its number on the wire.
+//! The position of a variant is its number on the wire. If a retention has an age and a size, a
+//! `State` has only the age, and the size follows the answer.
 
 use serde::{Deserialize, Serialize};
 
-use super::setting::{AdminSignature, RetentionChange, RetentionSetting};
+use super::setting::{AdminSignature, Retention, RetentionChange, RetentionSetting};
 use crate::execution::producers::wire::Place;
 
 /// No request of an admin or a producer begins with this byte.
@@ -129,6 +130,15 @@ impl RetentionRequest {
         rest.is_empty().then_some(request)
     }
 
+    /// Learners treat other requests as programs do that cannot parse them.
+    pub fn is_known_in(&self, version: u32) -> bool {
+        match self {
+            RetentionRequest::Set { change, .. } => change.setting.retention.is_known_in(version),
+            RetentionRequest::Preview(setting) => setting.retention.is_known_in(version),
+            _ => true,
+        }
+    }
+
     pub fn to_question(&self) -> Vec<u8> {
         [MARK, &self.to_bytes()].concat()
     }
@@ -141,9 +151,13 @@ impl RetentionRequest {
 impl RetentionAnswer {
     /// Replaces the content of `out`. Leaves out the last consumers of a list that exceeds `bytes_max`.
     pub(crate) fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
+        let size = self.retention_mut().and_then(Retention::take_size);
         loop {
             out.clear();
             postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            if let Some(size) = size {
+                postcard::to_io(&size, &mut *out).expect("memory takes any number");
+            }
             match &mut self {
                 RetentionAnswer::Consumers(all) if out.len() > bytes_max && all.len() > 1 => {
                     all.truncate(all.len() / 2);
@@ -154,6 +168,17 @@ impl RetentionAnswer {
     }
 
     pub fn parse(bytes: &[u8]) -> Option<RetentionAnswer> {
-        postcard::from_bytes(bytes).ok()
+        let (mut answer, rest) = postcard::take_from_bytes::<RetentionAnswer>(bytes).ok()?;
+        if let Some(retention) = answer.retention_mut() {
+            retention.add_size(postcard::from_bytes(rest).ok());
+        }
+        Some(answer)
+    }
+
+    fn retention_mut(&mut self) -> Option<&mut Retention> {
+        match self {
+            RetentionAnswer::State(state) => Some(&mut state.setting.as_mut()?.retention),
+            _ => None,
+        }
     }
 }

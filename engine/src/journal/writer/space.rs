@@ -151,7 +151,8 @@ impl Writer {
             return Err(self.trouble(&full, what));
         }
         let (number, length) = self.appender.next();
-        self.pending.asked = self.maker.ask(number, length);
+        let may_recycle = self.appender.index().on_new_segment(number);
+        self.pending.asked = self.maker.ask(number, length, may_recycle);
         Ok(())
     }
 

@@ -38,6 +38,7 @@ impl Host {
                 let readiness = replica.readiness(self.time(now));
                 self.watch_progress(&readiness);
                 self.watch_peers(&readiness, self.time(now));
+                self.tell_hindrance(links, &readiness);
             }
             if self.logged_ready != Some(self.is_ready(self.time(now))) {
                 self.collector.ask_readiness();

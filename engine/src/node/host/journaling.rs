@@ -73,9 +73,16 @@ impl Host {
         }
     }
 
-    /// Whether the journal has room for the records of further messages.
+    /// Whether the loop reads further messages. It waits for a journal that is only slow.
     pub fn takes_messages(&self) -> bool {
         let recorder = self.outbox.recorder.as_ref();
-        recorder.is_none_or(Recorder::takes_more)
+        recorder.is_none_or(Recorder::takes_more) || self.drops_replica_messages()
+    }
+
+    /// Whether the journal has no room for more records, and waiting may not help. The node still
+    /// takes the messages about the order: they tell it what it may delete to make room.
+    pub(super) fn drops_replica_messages(&self) -> bool {
+        let recorder = self.outbox.recorder.as_ref();
+        recorder.is_some_and(|it| !it.takes_more() && it.state() == JournalState::Full)
     }
 }

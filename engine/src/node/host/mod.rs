@@ -18,6 +18,7 @@ pub mod control;
 mod effects;
 pub mod execution;
 mod gating;
+mod hindrances;
 pub mod hosted;
 mod journaling;
 mod messages;

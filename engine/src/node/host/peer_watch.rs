@@ -37,10 +37,7 @@ impl Host {
         let mut reports = PeerReports {
             settled_decree: self.settled.older.0,
             just_linked: just_linked.iter().map(|node| node.0).collect(),
-            ..self
-                .outbox
-                .order
-                .peer_reports(steady.minus(readiness.missing))
+            ..self.outbox.order.peer_reports(steady, readiness.missing)
         };
         // An acceptor votes only within a window above its checkpoint.
         let window = self.identification.cluster.configuration.limits().window;

@@ -168,6 +168,7 @@ impl Host {
                 .named()
                 .chain(named(&counters))
                 .chain(self.vote_ahead(now).map(VoteAhead::counter))
+                .chain([self.with_circumstances(&readiness, |it| it.counter())])
                 .chain(growing_lag(replica, now).map(GrowingLag::counter))
                 .chain(
                     self.chain()

@@ -32,8 +32,10 @@ use crate::execution::kind::MachineKind;
 use crate::execution::snapshot::SealedSnapshot;
 use crate::message::{Birth, Snapshot};
 use crate::node::order::ORDER_FOLDER;
-use crate::node::order::backed_up::{self, BackedUpOrder};
-use crate::node::setup::backup_manifest::{Manifest, copy_if_present};
+use crate::node::order::backed_up::{self, BackedUpOrder, Reading};
+use crate::node::order::backup_copy;
+use crate::node::setup::backup_manifest::{Checksums, Manifest, copy_if_present};
+use crate::node::setup::backup_progress::Progress;
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;
@@ -60,6 +62,8 @@ pub struct Backup {
     order: Option<PathBuf>,
     /// The order of an earlier backup, whose files a copy may share.
     previous: Option<PathBuf>,
+    /// That of the order.
+    progress: Progress,
 }
 
 /// Why a backup cannot be made or used.
@@ -142,6 +146,7 @@ impl Backup {
             order: Some(epochs.folder_of(0).join(ORDER_FOLDER))
                 .filter(|it| file_system::exists(it)),
             previous: None,
+            progress: Progress::default(),
             is_node: false,
             path: folder.join(SNAPSHOTS_FOLDER),
             clusters,
@@ -165,6 +170,12 @@ impl Backup {
     pub fn on_progress(mut self, tell: impl FnMut(usize) + Send + 'static) -> Backup {
         self.sealed.on_progress(Box::new(tell));
         self
+    }
+
+    /// Tells the progress of both the state and the order.
+    pub(crate) fn telling(mut self, progress: Progress) -> Backup {
+        self.sealed.on_progress(progress.of_state());
+        Backup { progress, ..self }
     }
 
     /// Reads and checks all files, the whole state and the order. Returns the length of the state in
@@ -210,8 +221,9 @@ impl Backup {
                 results,
                 ..
             } = snapshot;
-            let verified =
-                backed_up::verify(&folder, &epochs, Origin { decree, chain }, Some(results));
+            let end = Origin { decree, chain };
+            let reading = &mut Reading::default();
+            let verified = backed_up::verify(&folder, &epochs, end, Some(results), reading);
             verified.map_err(|error| unreadable(folder, present, error))
         });
         Ok((bytes, order.transpose()?))
@@ -251,6 +263,7 @@ impl Backup {
             orders: Vec::from_iter(self.order),
             previous: self.previous,
             record: self.record,
+            progress: self.progress,
         }
     }
 }
@@ -269,6 +282,8 @@ pub(super) struct Draft {
     /// The order of an earlier backup, whose files it may share.
     pub previous: Option<PathBuf>,
     pub record: Option<MachineRecord>,
+    /// That of the order.
+    pub progress: Progress,
 }
 
 impl Draft {
@@ -313,9 +328,10 @@ impl Draft {
             None => Ok(()),
         };
         copied.map_err(cannot(folder, "copy the snapshot"))?;
+        let mut checksums = Checksums::new();
         if !self.orders.is_empty() {
             let (previous, copy) = (self.previous.as_deref(), folder.join(ORDER_FOLDER));
-            backed_up::copy(&self.orders, previous, &copy, start)
+            checksums = backup_copy::copy(&self.orders, previous, &copy, start, &self.progress)
                 .map_err(cannot(folder, "copy the order"))?;
         }
         if let Some(record) = self.record {
@@ -323,7 +339,7 @@ impl Draft {
         }
         let parent = file_system::parent_of(folder);
         file_system::sync_folder(parent).map_err(cannot(parent, "sync"))?;
-        Ok(Manifest::seal(folder, &self.first.text())
+        Ok(Manifest::seal(folder, &self.first.text(), &checksums)
             .map_err(cannot(folder, "write the manifest"))?)
     }
 }

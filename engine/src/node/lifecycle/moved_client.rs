@@ -17,7 +17,7 @@ use crate::node::setup::folder::{cannot, write_atomically};
 /// # Errors
 /// If the cluster continues the order of a third one. After other errors the call can be repeated.
 pub fn move_client(folder: &Path, restored: &ClusterFile) -> Result<Option<PathBuf>, BackupError> {
-    let has = |name| file_system::exists(&folder.join(name));
+    let has = |name: &str| file_system::exists(&folder.join(name));
     if restored.backup.is_none() || !has(CLUSTER_FILE) || has(CONFIG_FILE) || has(JOURNAL_FOLDER) {
         return Ok(None);
     }
@@ -26,7 +26,9 @@ pub fn move_client(folder: &Path, restored: &ClusterFile) -> Result<Option<PathB
         return Ok(None);
     }
     let id = Ancestry::short_id(&old.configuration);
-    let is_foreign = |it: &Ancestry| it.ancestors.iter().all(|one| one.cluster != id);
+    // A client that has moved to an earlier restore of the same backup has kept its old files.
+    let was_client_of = |cluster: u32| cluster == id || has(&aside_name(cluster));
+    let is_foreign = |it: &Ancestry| !it.ancestors.iter().any(|one| was_client_of(one.cluster));
     if Ancestry::of(&restored.configuration).is_some_and(is_foreign) {
         let what = format!(
             "this cluster was not restored from that of {}; nothing was changed",
@@ -34,7 +36,7 @@ pub fn move_client(folder: &Path, restored: &ClusterFile) -> Result<Option<PathB
         );
         return Err(FileError::whole(&restored.path, what).into());
     }
-    let aside = folder.join(format!("cluster-{id:08x}"));
+    let aside = folder.join(aside_name(id));
     let set_births_aside = || {
         file_system::create_folder_all(&aside)?;
         let names = file_system::list(folder)?;
@@ -47,4 +49,8 @@ pub fn move_client(folder: &Path, restored: &ClusterFile) -> Result<Option<PathB
     write_atomically(&aside, CLUSTER_FILE, old.text().as_bytes())?;
     write_atomically(folder, CLUSTER_FILE, restored.text().as_bytes())?;
     Ok(Some(aside))
+}
+
+fn aside_name(short_id: u32) -> String {
+    format!("cluster-{short_id:08x}")
 }

@@ -90,12 +90,9 @@ impl ConsumersStatus {
     /// None if the node has no sound state, or runs a release before 0.4.0.
     pub fn of(status: &NodeStatus) -> Option<ConsumersStatus> {
         let get = |name: &str| status.counters.get(name).copied();
-        let limit = get(SECONDS)
-            .map(Retention::Seconds)
-            .or(get(BYTES).map(Retention::Bytes));
         let mut read = ConsumersStatus {
             setting: get(HOLD).map(|consumer_hold| RetentionSetting {
-                retention: limit.unwrap_or(Retention::Forever),
+                retention: Retention::of(get(SECONDS), get(BYTES)),
                 consumer_hold,
             }),
             ..ConsumersStatus::default()
@@ -122,11 +119,9 @@ impl ConsumersStatus {
         let mut all = Vec::from(self.figures().map(|(name, it)| (name.to_owned(), *it)));
         if let Some(setting) = self.setting {
             all.push((HOLD.to_owned(), setting.consumer_hold));
-            match setting.retention {
-                Retention::Forever => {}
-                Retention::Seconds(seconds) => all.push((SECONDS.to_owned(), seconds)),
-                Retention::Bytes(bytes) => all.push((BYTES.to_owned(), bytes)),
-            }
+            let retention = setting.retention;
+            all.extend(retention.seconds().map(|it| (SECONDS.to_owned(), it)));
+            all.extend(retention.bytes().map(|it| (BYTES.to_owned(), it)));
         }
         for mut one in self.named {
             let id = std::mem::take(&mut one.id);

@@ -11,7 +11,7 @@ use super::gateway_links::unlinked_gateways;
 use super::growing_lag::GrowingLag;
 use super::orders::{differing_states, listed, tolerated_faults};
 use super::peer_reports::PeerReports;
-use super::space::SpaceStatus;
+use super::space::{SpaceStatus, rough_time};
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
 use super::watchdog::Work;
@@ -130,6 +130,10 @@ const CHAIN_STANDS: Remedy = Remedy(
     "Follow the other findings first. Then look for `no new block` in the logs of the learners.",
 );
 const UPKEEP_STALLED: Remedy = Remedy("Upkeep stalled", "Read its log, and check its disk.");
+const SCRUB_LATE: Remedy = Remedy(
+    "Scrub late",
+    "Corruption stays unseen for longer. Raise `scrub_bytes_per_s` or `scrub_period_s`.",
+);
 
 impl Remedy {
     fn of(&self, what: String) -> Finding {
@@ -375,8 +379,11 @@ fn storage_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
         ))
     });
     let lacking = (lacking > 0).then(|| {
+        let end = storage.repair_seconds.map_or_else(String::new, |seconds| {
+            format!(" The repair ends in about {}.", rough_time(seconds))
+        });
         FEW_COPIES.of(format!(
-            "Node {node} lacks {lacking} decrees of the order. It has repaired {repaired}."
+            "Node {node} lacks {lacking} decrees of the order. It has repaired {repaired}.{end}"
         ))
     });
     let damaged = (damaged_files > 0).then(|| {
@@ -387,7 +394,15 @@ fn storage_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let unsaved = storage
         .is_unsaved
         .then(|| DISK_FULL.of(format!("Node {node} cannot save the order.")));
-    [lost, lacking, damaged, unsaved].into_iter().flatten()
+    let late = storage.scrub_late_seconds.map(|seconds| {
+        SCRUB_LATE.of(format!(
+            "The scrub of node {node} is late: a pass takes {} longer than its period.",
+            rough_time(seconds)
+        ))
+    });
+    [lost, lacking, damaged, unsaved, late]
+        .into_iter()
+        .flatten()
 }
 
 /// What a node says about itself. If the `time_is_ahead`, a right clock seems to be behind.

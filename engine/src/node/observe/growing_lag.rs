@@ -5,7 +5,7 @@ use super::status::NodeStatus;
 /// How many decrees it has yet to execute. A status has this among its counters while it grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GrowingLag {
-    decrees: u64,
+    pub decrees: u64,
 }
 
 impl GrowingLag {

@@ -1,5 +1,6 @@
 //! What a node tells operators and their tools.
 
+pub(crate) mod appends;
 pub(crate) mod chain_progress;
 pub(crate) mod consumers;
 pub mod control;

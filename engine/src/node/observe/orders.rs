@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use super::appends::common_hindrance;
 use super::status::{MissingNode, NodeStatus};
-use super::watchdog::Work;
 
-/// Whether the cluster orders, with the reason in one line. f+1 nodes must say so, or all nodes that
+/// Whether the cluster orders new operations, with the reason in one line. f+1 nodes must say so, or all nodes that
 /// were asked if those are fewer.
 pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
     let Some(first) = nodes.first() else {
@@ -57,15 +57,10 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
             format!("orders: NO, {counts}; {missing}")
         }
     };
-    let standing = nodes.iter().filter(|node| node.chain_stands()).count();
-    if orders && standing >= asked.min(f.saturating_add(1)) {
-        return (orders, format!("{line}; but the chain makes no blocks"));
-    }
-    let stalled = nodes
-        .iter()
-        .filter(|node| Work::Decrees.stalled_seconds(node) > 0);
-    if orders && stalled.count() > f {
-        return (orders, format!("{line}; but the order has stalled"));
+    let needed = asked.min(f.saturating_add(1));
+    if let Some(hindrance) = common_hindrance(nodes, needed).filter(|_| orders) {
+        let cause = hindrance.in_words();
+        return (false, format!("orders: NO, {counts}; but {cause}"));
     }
     match !orders && nodes.len() <= f {
         true => (

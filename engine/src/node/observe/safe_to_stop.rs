@@ -1,4 +1,5 @@
-//! Whether the cluster keeps its quorum and its copies without one node, judged by that node's status.
+//! Whether the stop of one node makes nothing worse, judged by that node's status. The cluster must keep its
+//! quorum, its space for appends and its copies.
 //!
 //! A peer counts if it takes part, keeps up, has not lied, and has links to the other peers that count.
 //! One end of each missing link is left out, so a peer's false report costs one node: no more than its
@@ -6,9 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::appends::hindrance;
 use super::peer_reports::{PeerReports, UNHEARD_MAX};
+use super::space::SpaceStatus;
 use super::status::{NodeStatus, PeerStatus};
 use super::storage::StorageStatus;
+use crate::hindrance::Hindrance;
 
 /// Whether [`why_unsafe_to_stop`] needs an earlier status, because the node runs a release before 0.4.0.
 pub fn needs_earlier_status(status: &NodeStatus) -> bool {
@@ -21,9 +25,33 @@ pub fn why_unsafe_to_stop(status: &NodeStatus, earlier: Option<&NodeStatus>) -> 
     let Some(reports) = reports.filter(|_| !status.quorums.is_empty()) else {
         return Some("the node does not say enough about its peers".to_owned());
     };
+    if has_full_disk(status) {
+        // It promises nothing, so no quorum counts on it. Its disk may need the stop to grow.
+        return lost_copies(status, &reports);
+    }
     lost_quorum(status, &reports)
         .or_else(|| status.why_not_serving().filter(|_| !status.orders))
+        .or_else(|| lost_appends(status))
         .or_else(|| lost_copies(status, &reports))
+}
+
+fn has_full_disk(status: &NodeStatus) -> bool {
+    let journal = status.journal.as_ref();
+    journal.is_some_and(|journal| journal.state == "full")
+}
+
+fn lost_appends(status: &NodeStatus) -> Option<String> {
+    match hindrance(status) {
+        // Appends have stopped already, and disks may need a stop to grow. A chain may need new
+        // applications. In the other cases, the way out needs each node that takes part.
+        Some(Hindrance::NoSpace | Hindrance::ChainStands) => None,
+        Some(_) if status.missing.iter().any(|it| it.node == status.node) => None,
+        Some(other) => Some(format!("the cluster cannot append: {}", other.in_words())),
+        None => SpaceStatus::of(status)?.gate_needs_node.then(|| {
+            "appends would stop, because too few of the other nodes have disk space; make room there first"
+                .to_owned()
+        }),
+    }
 }
 
 /// What two statuses of an old node show.
@@ -190,6 +218,33 @@ mod tests {
                 .unwrap()
                 .contains("1 of 2 needed copies")
         );
+    }
+
+    fn set_space(status: &mut NodeStatus, is_gate_shut: bool, gate_needs_node: bool) {
+        let space = SpaceStatus {
+            is_gate_shut,
+            gate_needs_node,
+            ..SpaceStatus::default()
+        };
+        status.counters.extend(space.counters());
+    }
+
+    #[test]
+    fn a_stop_must_not_shut_the_gate_but_full_disks_may_stop_to_grow() {
+        let why = answer(1, |status, _| set_space(status, false, true)).unwrap();
+        assert!(why.starts_with("appends would stop"), "{why}");
+        assert_eq!(answer(1, |status, _| set_space(status, true, false)), None);
+        let all_are_full: Change = |status, _| {
+            (0..4).for_each(|node| abstains(status, node));
+            status.orders = false;
+            status.journal.get_or_insert_default().state = "full".to_owned();
+        };
+        assert_eq!(answer(1, all_are_full), None);
+        let holds_last_copies: Change = |status, reports| {
+            status.journal.get_or_insert_default().state = "full".to_owned();
+            reports.copies = Some(1);
+        };
+        assert!(answer(1, holds_last_copies).is_some());
     }
 
     #[test]

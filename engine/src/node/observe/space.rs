@@ -11,6 +11,7 @@ const SETTLED_SECONDS: f64 = 1800.0;
 const LASTS: &str = "storage.lasts_seconds";
 const RESERVE_FILE: &str = "storage.reserve_file_bytes";
 const GATE_SHUT: &str = "storage.gate_shut";
+const GATE_NEEDS_NODE: &str = "storage.gate_needs_node";
 const WASTED: &str = "storage.wasted_bytes";
 const WASTEFUL_LEADERS: &str = "storage.wasteful_leaders";
 /// The id of a client follows this.
@@ -23,6 +24,8 @@ pub struct SpaceStatus {
     pub reserve_file_bytes: u64,
     /// Whether the node takes no operations, because too few disks have space.
     pub is_gate_shut: bool,
+    /// Whether the gate is open, and would shut without this node.
+    pub gate_needs_node: bool,
     /// What this process has seen ordered beside executed operations.
     pub wasted_bytes: u64,
     /// How often the node has suspected a leader for that in this epoch.
@@ -43,6 +46,7 @@ impl SpaceStatus {
             lasts_seconds: counter(LASTS),
             reserve_file_bytes: counter(RESERVE_FILE)?,
             is_gate_shut: counter(GATE_SHUT)? > 0,
+            gate_needs_node: counter(GATE_NEEDS_NODE) > Some(0),
             wasted_bytes: counter(WASTED)?,
             wasteful_leaders: counter(WASTEFUL_LEADERS)?,
             rationed: rationed.map(str::to_owned).collect(),
@@ -53,6 +57,7 @@ impl SpaceStatus {
         let figures = [
             (RESERVE_FILE, self.reserve_file_bytes),
             (GATE_SHUT, self.is_gate_shut.into()),
+            (GATE_NEEDS_NODE, self.gate_needs_node.into()),
             (WASTED, self.wasted_bytes),
             (WASTEFUL_LEADERS, self.wasteful_leaders),
         ];
@@ -75,16 +80,23 @@ impl SpaceStatus {
 
     /// Completes "the disk …".
     pub fn forecast_in_words(&self) -> String {
-        let (count, unit) = match self.lasts_seconds {
-            None => return "shows no steady growth".to_owned(),
-            Some(0) => return "is full".to_owned(),
-            Some(seconds @ ..120) => (seconds, "s"),
-            Some(seconds @ ..7200) => (seconds / 60, "minutes"),
-            Some(seconds @ ..172_800) => (seconds / 3600, "hours"),
-            Some(seconds) => (seconds / 86_400, "days"),
-        };
-        format!("lasts {count} {unit} at the present rate")
+        match self.lasts_seconds {
+            None => "shows no steady growth".to_owned(),
+            Some(0) => "is full".to_owned(),
+            Some(seconds) => format!("lasts {} at the present rate", rough_time(seconds)),
+        }
     }
+}
+
+/// In the largest unit of which it has at least two.
+pub(super) fn rough_time(seconds: u64) -> String {
+    let (count, unit) = match seconds {
+        ..120 => (seconds, "s"),
+        120..7200 => (seconds / 60, "minutes"),
+        7200..172_800 => (seconds / 3600, "hours"),
+        _ => (seconds / 86_400, "days"),
+    };
+    format!("{count} {unit}")
 }
 
 #[cfg(test)]

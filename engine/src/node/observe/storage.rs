@@ -16,18 +16,22 @@ pub struct StorageStatus {
     /// What this process has fetched.
     pub repaired: u64,
     pub repaired_bytes: u64,
+    /// How long the repair takes at its recent rate. None unless it advances.
+    pub repair_seconds: Option<u64>,
     /// Whether it cannot write its order.
     pub is_unsaved: bool,
     /// Files whose damage is not mended yet, and all that this process has found.
     pub damaged_files: u64,
     pub damage_found: u64,
     pub scrubbed_bytes: u64,
-    /// The space of the disk, and what all stores need of it next.
+    /// By how much a pass of the scrub exceeds its period. None unless one does.
+    pub scrub_late_seconds: Option<u64>,
+    pub disk_bytes: Option<u64>,
+    /// The free space of the disk, and what all stores need of it next.
     pub free_bytes: u64,
     pub reserve_bytes: u64,
 }
 
-const COPIES: &str = "storage.copies";
 const UNSAVED: &str = "storage.unsaved";
 
 impl StorageStatus {
@@ -37,23 +41,35 @@ impl StorageStatus {
     /// None if the node has no disk, or runs a release before 0.3.0.
     pub fn of(status: &NodeStatus) -> Option<StorageStatus> {
         let mut storage = StorageStatus {
-            copies: status.counters.get(COPIES).copied(),
             is_unsaved: *status.counters.get(UNSAVED)? > 0,
             ..StorageStatus::default()
         };
         for (name, figure) in storage.figures() {
             *figure = *status.counters.get(name)?;
         }
+        for (name, figure) in storage.optional_figures() {
+            *figure = status.counters.get(name).copied();
+        }
         Some(storage)
     }
 
     pub(crate) fn counters(mut self) -> impl Iterator<Item = (&'static str, u64)> {
         let figures = self.figures().map(|(name, figure)| (name, *figure));
-        let copies = self.copies.map(|copies| (COPIES, copies));
-        let others = copies
-            .into_iter()
-            .chain([(UNSAVED, self.is_unsaved.into())]);
-        figures.into_iter().chain(others)
+        let optional = self
+            .optional_figures()
+            .map(|(name, it)| Some((name, (*it)?)));
+        let others = optional.into_iter().flatten();
+        let unsaved = (UNSAVED, self.is_unsaved.into());
+        figures.into_iter().chain(others).chain([unsaved])
+    }
+
+    fn optional_figures(&mut self) -> [(&'static str, &mut Option<u64>); 4] {
+        [
+            ("storage.copies", &mut self.copies),
+            ("storage.repair_seconds", &mut self.repair_seconds),
+            ("storage.scrub_late_seconds", &mut self.scrub_late_seconds),
+            ("storage.disk_bytes", &mut self.disk_bytes),
+        ]
     }
 
     fn figures(&mut self) -> [(&'static str, &mut u64); 11] {

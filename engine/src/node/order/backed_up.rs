@@ -1,5 +1,4 @@
-//! Copies and verifies the order in a backup. A backup stores parts as a node does, up to the
-//! decree of its snapshot.
+//! Verifies the order in a backup.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,26 +6,23 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rangemap::RangeSet;
 use twostep_protocol::__private::Rule;
 
-use super::opening::Found;
 use super::part::{Part, notes_path};
 use super::part_writer::paths;
-use super::retention::PART_BYTES_MAX;
-use super::salvaged::{StoredOrder, common_floor};
 use super::shelf::Shelf;
 use crate::configuration::{Configuration, Origin};
 use crate::disk::aside::{is_damage, naming};
 use crate::disk::{file_system, newer};
 use crate::execution::link::Summary;
 use crate::execution::notes::Note;
+use crate::node::setup::backup_manifest::Checksums;
+use crate::node::setup::backup_progress::Progress;
 use crate::order::decrees::batch_of;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::types::{Decree, Digest};
-
-/// How many times a copy searches each source for a missing decree.
-const COPY_ROUNDS: usize = 3;
 
 /// The range of the order that a backup holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,100 +35,65 @@ pub struct BackedUpOrder {
     /// For earlier decrees, certificates cover at most the operations, and checksums cover the
     /// rest.
     pub linked_from: u64,
+    /// How many decrees the check has not read, because an earlier backup shares their files.
+    pub unread: u64,
 }
 
-/// Copies the order of a node, which may be running, or merges the orders of several backups. The
-/// parts of a `previous` backup are hard-linked to save space.
-pub(crate) fn copy(
-    from: &[PathBuf],
-    previous: Option<&Path>,
-    to: &Path,
-    last: Decree,
-) -> io::Result<()> {
-    let sources = from.iter().map(|folder| StoredOrder::open(folder));
-    let sources = sources.collect::<io::Result<Vec<_>>>()?;
-    let end = last.0 + 1;
-    let target = Shelf::open(to, BTreeSet::new(), end);
-    target.lock().raise_floor(common_floor(&sources).min(end));
-    file_system::create_folder_all(to)?;
-    if let Some(previous) = previous {
-        link_parts(previous, &target)?;
-    }
-    // A running node may rewrite a part under another name, so each round lists the parts again.
-    let rounds = from.iter().cycle().take(from.len() * COPY_ROUNDS);
-    for folder in rounds.take_while(|_| !target.lock().gaps().is_empty()) {
-        let mut source = StoredOrder::open(folder)?;
-        let lacking = target.lock().gaps().clone();
-        let span = source.span();
-        let reader = &mut source.reader;
-        for Range { mut start, end } in lacking {
-            start = reader.shelf.lock().next_held(start);
-            while start < end.min(span.end) {
-                let copy = reader.copy(start..end, &target, PART_BYTES_MAX)?;
-                start = reader
-                    .shelf
-                    .lock()
-                    .next_held(copy.decrees.end.max(start + 1));
-                target.take(copy)?;
-            }
-        }
-    }
-    // The node's retention may have deleted decrees before the copy reached them.
-    let now = from
-        .iter()
-        .map(|it| Shelf::open(it, super::part::list(it).unwrap_or_default(), end));
-    let kept_from = now.map(|shelf| shelf.lock().floor()).min().unwrap_or(0);
-    let mut contents = target.lock();
-    let removed = contents.gaps().iter().rfind(|gap| gap.start < kept_from);
-    let floor = removed.map_or(0, |gap| gap.end.min(kept_from));
-    contents.raise_floor(floor);
-    drop(contents);
-    target.save_or_repair()
+/// How a check reads the order.
+#[derive(Default)]
+pub(crate) struct Reading {
+    /// The parts that it leaves out.
+    pub skipped: BTreeSet<u64>,
+    /// It adds those of the files that it reads whole.
+    pub checksums: Checksums,
+    pub progress: Progress,
 }
 
-/// Hard-links the parts of the `previous` backup that end within the gap of `target`.
-fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
-    let found = Found::read(previous).map_err(io::Error::other)?;
-    let earlier = Shelf::open_exactly(previous, found.last + 1)?;
-    let earlier = earlier.lock();
-    let mut contents = target.lock();
-    for &first in earlier.parts().keys() {
-        let held = earlier
-            .gaps()
-            .gaps(&earlier.extent(first))
-            .next()
-            .unwrap_or_default();
-        // Skip a part that retention has cut: older decrees copied from the node would hide it.
-        let is_cut = first < earlier.floor() && contents.floor() < earlier.floor();
-        if is_cut || held.end <= contents.floor() || held.end > contents.end() {
-            continue;
-        }
-        let mut names = paths(previous, first)
-            .into_iter()
-            .zip(paths(&target.folder, first));
-        // If linking fails, for example across file systems, the decrees are copied from the node.
-        if names
-            .try_for_each(|(old, new)| file_system::link(&old, &new))
-            .is_ok()
-        {
-            contents.add_part(first..first, None);
-            contents.fill_gap(held);
-        }
+impl Reading {
+    /// Leaves out the parts whose files the order `previous` has, too.
+    pub fn skip_shared(&mut self, folder: &Path, previous: &Path) {
+        let is_same = |(own, other): (PathBuf, PathBuf)| {
+            let both = file_system::metadata(&own)
+                .and_then(|own| Ok((own, file_system::metadata(&other)?)));
+            both.is_ok_and(|(own, other)| own.links > 1 && own.inode == other.inode)
+        };
+        self.skipped = super::part::list(folder).unwrap_or_default();
+        self.skipped.retain(|first| {
+            let mut pairs = paths(folder, *first)
+                .into_iter()
+                .zip(paths(previous, *first));
+            pairs.all(is_same)
+        });
     }
-    file_system::sync_folder(&target.folder)
+
+    pub fn skips_file(&self, path: &Path) -> bool {
+        let first = path.file_stem().and_then(|it| it.to_str()?.parse().ok());
+        first.is_some_and(|first| self.skipped.contains(&first))
+    }
 }
 
-/// Reads the whole order in a backup. Verifies the decrees against the stored certificates, and
+/// Reads the order in a backup, each file once. Verifies the decrees against the stored certificates, and
 /// against the chain and the `results` of the snapshot.
 pub(crate) fn verify(
     folder: &Path,
     epochs: &[Arc<Configuration>],
     snapshot: Origin,
     results: Option<Digest>,
+    reading: &mut Reading,
 ) -> io::Result<BackedUpOrder> {
     let shelf = Shelf::open_exactly(folder, snapshot.decree.0 + 1)?;
     let contents = shelf.lock();
     let decrees = contents.floor()..snapshot.decree.0 + 1;
+    let held = RangeSet::from_iter(contents.gaps().gaps(&decrees));
+    let mut wanted = held.clone();
+    for extent in reading.skipped.iter().map(|first| contents.extent(*first)) {
+        if !extent.is_empty() {
+            wanted.remove(extent);
+        }
+    }
+    let count = |set: &RangeSet<u64>| set.iter().map(|it| it.end - it.start).sum::<u64>();
+    let first_wanted = wanted.first().map_or(0, |run| run.start);
+    let mut progress = reading.progress.of_order(first_wanted..decrees.end);
     let mut check = Check {
         epochs,
         chain: None,
@@ -142,10 +103,11 @@ pub(crate) fn verify(
             linked_from: decrees.end,
             decrees: decrees.clone(),
             bytes: 0,
+            unread: count(&held) - count(&wanted),
         },
     };
     let mut part: Option<Part> = None;
-    for run in contents.gaps().gaps(&decrees) {
+    for run in wanted.iter().cloned() {
         check.chain = (run.start == 1).then_some(Digest::ZERO);
         check.results = None;
         for decree in run {
@@ -153,14 +115,25 @@ pub(crate) fn verify(
                 || invalid_data(format!("{}: no file has decree {decree}", folder.display()));
             let first = contents.part_of(decree).ok_or_else(missing)?;
             let path = notes_path(folder, first);
+            part.take_if(|part| part.first != first);
             let part = match &mut part {
-                Some(part) if part.first == first => part,
-                other => other.insert(Part::open(folder, first).map_err(naming(&path))?),
+                Some(part) => part,
+                none => {
+                    let part = none.insert(Part::open(folder, first).map_err(naming(&path))?);
+                    let checksums = part.load().into_iter().flatten();
+                    let files = paths(folder, first).into_iter();
+                    reading.checksums.extend(files.zip(checksums));
+                    part
+                }
             };
+            let bytes_before = check.order.bytes;
             check.take(part, decree).map_err(naming(&path))?;
+            progress.advance(decree + 1, check.order.bytes - bytes_before);
         }
     }
-    let is_at_end = !contents.gaps().contains(&snapshot.decree.0);
+    let is_skipped = |first| reading.skipped.contains(&first);
+    let is_at_end = !contents.gaps().contains(&snapshot.decree.0)
+        && !contents.part_of(snapshot.decree.0).is_some_and(is_skipped);
     let differs = check.chain.is_some_and(|chain| chain != snapshot.chain)
         || check
             .results
@@ -299,7 +272,14 @@ mod tests {
             decree: Decree(3),
             chain: chained,
         };
-        verify(folder.path(), &[Arc::new(epoch)], snapshot, Some(results))
+        let reading = &mut Reading::default();
+        verify(
+            folder.path(),
+            &[Arc::new(epoch)],
+            snapshot,
+            Some(results),
+            reading,
+        )
     }
 
     #[test]

@@ -14,10 +14,9 @@ use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
 use crate::node::observe::storage::StorageStatus;
-use crate::node::observe::watchdog::Work;
 use crate::order::epoch_of;
 use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
-use crate::platform::{self, wall_clock};
+use crate::platform::wall_clock;
 use crate::types::{Decree, NodeId, NodeSet};
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -53,9 +52,10 @@ impl Upkeep {
             epoch: now.epoch().0,
             holdings: order.holdings(),
             is_repairing: order.storage().is_some_and(|it| it.is_repairing()),
-            wants_window: self.needs_noop_fill.load(Ordering::Relaxed),
+            wants_window: self.wants_window(),
             clock: own_clock(),
         };
+        let expired = order.recent.retention().state().expired;
         let unheard = match recipients {
             Recipients::All => NodeSet::EMPTY,
             Recipients::Upgraded => order.unheard(),
@@ -66,8 +66,26 @@ impl Upkeep {
             .minus(NodeSet::one(order.me))
             .iter()
         {
-            order.peers.send_bulletin(node, &bulletin);
+            order.peers.send_bulletin(node, &bulletin, expired);
         }
+    }
+
+    fn wants_window(&self) -> bool {
+        self.needs_noop_fill.load(Ordering::Relaxed) || self.erasure.wants_fill()
+    }
+
+    /// A decree that has expired under the cluster's retention, by the word of f+1 other learners. So
+    /// a node that cannot execute, such as on a full disk, still learns of it.
+    pub fn expired_elsewhere(&self) -> u64 {
+        let now = self.order.configuration();
+        let peers = self.order.peers.lock();
+        let heard = peers.heard.iter().filter(|(node, heard)| {
+            now.learners().contains(**node) && heard.bulletin.epoch >= now.epoch().0
+        });
+        let mut expired = Vec::from_iter(heard.map(|(_, heard)| heard.expired));
+        expired.sort_unstable();
+        let vouched = expired.into_iter().rev().nth(now.quorums().reply - 1);
+        vouched.unwrap_or(0)
     }
 
     /// A time that f+1 clocks have passed, including this node's. A single wrong clock must not
@@ -205,6 +223,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     let mut ends = VecDeque::new();
     let mut epoch = None;
     let mut limiter = NoopFillLimiter::default();
+    let mut changes = 0;
     let mut floors = RecentFloors::default();
     for round in 0_u64.. {
         for heard in upkeep.order.peers.lock().heard.values_mut() {
@@ -222,10 +241,13 @@ pub(super) async fn run(upkeep: &Upkeep) {
             .into_iter()
             .filter(|it| it.1.wants_window)
             .map(|it| it.0);
-        let own_request = upkeep
-            .needs_noop_fill
-            .load(Ordering::Relaxed)
-            .then_some(upkeep.order.me);
+        let own_request = upkeep.wants_window().then_some(upkeep.order.me);
+        upkeep.erasure.on_bulletin();
+        // Admins wait for the erasure, so earlier fills must not delay it.
+        let changed = upkeep.order.recent.retention().state().changes;
+        if std::mem::replace(&mut changes, changed) != changed {
+            limiter = NoopFillLimiter::default();
+        }
         for _ in requesters
             .chain(own_request)
             .filter(|node| limiter.grants(*node, round))
@@ -283,11 +305,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         if is_learner && all.len() == now.learners().len() {
             mark_lost(upkeep, &own, &all);
         }
-        let lacking = upkeep.order.storage().filter(|it| it.lacking > 0);
-        upkeep
-            .order
-            .watchdog
-            .note(Work::Repair, lacking.map(|it| it.repaired), platform::now());
+        upkeep.watch_repair();
         upkeep.sleep(EVERY).await;
     }
 }

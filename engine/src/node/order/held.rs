@@ -265,7 +265,9 @@ fn send_decree<L: Copy>(
     has_body: bool,
 ) -> Option<usize> {
     let recent = recent.lock();
-    let one = recent.get(decree).map(|(one, _)| one);
+    // The server decides who may still read an expired decree.
+    let one = recent.get(decree).filter(|_| decree > recent.expired);
+    let one = one.map(|(one, _)| one);
     let one = match one.filter(|one| one.note.assembled_bytes() <= ASSEMBLED_BYTES_MAX) {
         _ if recent.clients.is_order_withheld(asker.client) => Err(Content::Withheld),
         one => one.cloned().ok_or(Content::Busy),

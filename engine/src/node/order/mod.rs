@@ -17,10 +17,12 @@
 )]
 
 pub(crate) mod backed_up;
+pub(crate) mod backup_copy;
 mod census;
 mod client_links;
 mod consumers;
 mod contents;
+mod erasure;
 mod exchanges;
 mod forecast;
 mod health;
@@ -37,7 +39,8 @@ mod peer_reports;
 mod peers;
 mod port;
 mod repair;
-mod repair_pace;
+mod repair_progress;
+mod repair_rate;
 mod reserve;
 mod retention;
 pub(crate) mod salvaged;

@@ -33,6 +33,13 @@ pub(super) struct Found {
     corrupt: Vec<u64>,
 }
 
+/// How much of the last part a search reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    WholePart,
+    LastDecree,
+}
+
 /// Whether the node in this directory has saved a request after decree `after`. Returns true if the
 /// order is unreadable. Empty decrees do not count, because a new leader orders them by itself.
 pub(crate) fn has_requests_after(node: &Path, after: u64) -> bool {
@@ -55,7 +62,7 @@ impl Found {
     /// Reads the order and sets corrupt trailing parts aside, because the node saves their decrees
     /// again. A read error leaves the directory unchanged.
     pub fn open(folder: &Path, clusters: &[ClusterFile]) -> Result<Found, FileError> {
-        let found = Found::read(folder)?;
+        let found = Found::search(folder, Depth::WholePart)?;
         let is_foreign = |note: &Note| {
             // Decrees restored from a backup rightly name the earlier cluster.
             let is_own = note.decree > clusters[0].configuration.base().0;
@@ -89,8 +96,12 @@ impl Found {
         Ok(found)
     }
 
-    /// Reads only the last parts, and changes nothing.
+    /// Reads only the last decrees, and changes nothing. It finds no `holes`.
     pub fn read(folder: &Path) -> Result<Found, FileError> {
+        Found::search(folder, Depth::LastDecree)
+    }
+
+    fn search(folder: &Path, depth: Depth) -> Result<Found, FileError> {
         let mut found = Found::default();
         match part::list(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
@@ -105,11 +116,13 @@ impl Found {
             if part.has_unknown_record {
                 return Err(FileError::whole(&notes, NEWER_FILE));
             }
-            let intact = intact_decrees(&mut part).map_err(cannot_use(&bodies))?;
+            let intact = intact_decrees(&mut part, depth).map_err(cannot_use(&bodies))?;
             if let Some(Range { end, .. }) = intact.last() {
                 found.last = end - 1;
                 found.note = part.decree(end - 1).and_then(|one| Note::parse(one.note));
-                found.holes = intact.gaps(&(first..*end)).collect();
+                if depth == Depth::WholePart {
+                    found.holes = intact.gaps(&(first..*end)).collect();
+                }
                 break;
             }
             found.corrupt.extend(found.parts.pop_last());
@@ -120,10 +133,16 @@ impl Found {
 
 /// Finds the intact decrees of a part. Skips reading bodies in a linked segment, because they were
 /// durable before their notes were written.
-fn intact_decrees(part: &mut Part) -> io::Result<RangeSet<u64>> {
+fn intact_decrees(part: &mut Part, depth: Depth) -> io::Result<RangeSet<u64>> {
     let mut intact = RangeSet::new();
     let has_own_bodies = part.has_own_bodies();
-    for decree in part.first..part.end() {
+    let Range { start, end } = part.first..part.end();
+    for place in 0..end - start {
+        let decree = match depth {
+            Depth::WholePart => start + place,
+            Depth::LastDecree if intact.is_empty() => end - 1 - place,
+            Depth::LastDecree => break,
+        };
         let is_intact = match has_own_bodies.then(|| part.whole(decree).map(drop)) {
             Some(Err(error)) if !is_damage(&error) => return Err(error),
             Some(read) => read.is_ok(),

@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::disk::file_system::{self, Access, Source};
 use crate::disk::folder::File;
@@ -27,9 +28,12 @@ use crate::journal::format::SALT_AT;
 const FRAMES: FrameCodec = FrameCodec::plain(usize::MAX).with_checksum(0);
 const HEADER_BYTES: usize = FRAMES.header_bytes();
 /// Begins a bodies file that is not a journal segment. The salt is at the same offset in both.
-pub(super) const BODIES_MAGIC: &[u8; 16] = b"twostep bodies 1";
+const BODIES_MAGIC: &[u8; 16] = b"twostep bodies 1";
+const SEGMENT_MAGIC: &[u8] = b"2STEP";
 /// The minimum size of a read, so that one read fetches many small bodies.
 const READ_AHEAD_BYTES: usize = 64 << 10;
+/// A part that a node has filled has about half as many bytes of bodies.
+const LOADED_BYTES_MAX: u64 = 128 << 20;
 /// The overhead of a decree on disk, in addition to its body and its note.
 const DECREE_BYTES: u64 = 192;
 
@@ -95,6 +99,21 @@ pub(super) fn bodies_path(folder: &Path, first: u64) -> PathBuf {
     folder.join(format!("{first:020}.bodies"))
 }
 
+/// The first bytes of a bodies file that is no segment.
+pub(super) fn bodies_header(salt: u64) -> Vec<u8> {
+    let mut header = BODIES_MAGIC.to_vec();
+    header.resize(SALT_AT, 0);
+    header.extend(salt.to_le_bytes());
+    header
+}
+
+/// Whether the journal wrote this bodies file. False if that is unknown.
+pub(super) fn is_segment(bodies: &Path) -> bool {
+    let mut magic = [0; SEGMENT_MAGIC.len()];
+    let read = file_system::open(bodies, Access::Read).and_then(|it| it.read_at(&mut magic, 0));
+    read.is_ok() && magic == SEGMENT_MAGIC
+}
+
 /// The first decrees of all parts.
 pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
     let names = file_system::list(folder)?;
@@ -136,6 +155,13 @@ struct Bodies {
 struct ReadWindow {
     bytes: Vec<u8>,
     offset: usize,
+}
+
+/// What a read does with bytes that the window already has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Overlap {
+    Keep,
+    Reread,
 }
 
 impl Part {
@@ -292,10 +318,20 @@ impl Part {
     }
 
     /// False if the bodies file is a hard link to a journal segment.
-    pub fn has_own_bodies(&mut self) -> bool {
-        let mut magic = [0; BODIES_MAGIC.len()];
-        let read = self.bodies.file().and_then(|it| it.read_at(&mut magic, 0));
-        !(read.is_ok() && magic.starts_with(b"2STEP"))
+    pub fn has_own_bodies(&self) -> bool {
+        !is_segment(&self.bodies.path)
+    }
+
+    /// Reads all bodies at once. Returns what a backup's manifest lists for the notes and the bodies, or
+    /// None if that would need another read.
+    pub fn load(&mut self) -> Option<[u128; 2]> {
+        let size = self.bodies.file().ok()?.size().ok()?;
+        let is_whole = self.notes.size().ok()? == self.bytes.len() as u64;
+        if size > LOADED_BYTES_MAX || !is_whole {
+            return None;
+        }
+        self.bodies.fill(0, usize::MAX, Overlap::Reread).ok()?;
+        Some([&self.bytes, &self.bodies.window.bytes].map(|bytes| xxh3_128(bytes)))
     }
 
     /// Closes the bodies file, so that deleting it frees space.
@@ -343,14 +379,17 @@ impl Bodies {
     }
 
     fn read(&mut self, place: EntryLocation) -> io::Result<&[u8]> {
-        // The window may hold bytes from before the entry was written.
-        let known = self.body(place);
-        let body = match known {
+        let body = self.body(place).or_else(|| {
+            let ahead = place.bytes.max(READ_AHEAD_BYTES);
+            self.fill(place.offset, ahead, Overlap::Keep).ok()?;
+            self.body(place)
+        });
+        let body = match body {
             Some(body) => body,
+            // The window may hold bytes from before the entry was written, and the read-ahead may
+            // have hit a bad sector after it.
             None => {
-                let ahead = self.fill(place.offset, place.bytes.max(READ_AHEAD_BYTES));
-                // The read-ahead may have hit a bad sector after the entry.
-                ahead.or_else(|_| self.fill(place.offset, place.bytes))?;
+                self.fill(place.offset, place.bytes, Overlap::Reread)?;
                 self.body(place).ok_or(io::ErrorKind::InvalidData)?
             }
         };
@@ -366,17 +405,22 @@ impl Bodies {
         Some(start..start + body.len())
     }
 
-    fn fill(&mut self, offset: usize, bytes_max: usize) -> io::Result<()> {
+    fn fill(&mut self, offset: usize, bytes_max: usize, overlap: Overlap) -> io::Result<()> {
         let mut window = std::mem::take(&mut self.window.bytes);
+        let skipped = offset.checked_sub(self.window.offset);
+        let skipped = skipped.filter(|it| overlap == Overlap::Keep && *it < window.len());
+        let kept = skipped.map_or(0, |skipped| {
+            window.copy_within(skipped.., 0);
+            window.len() - skipped
+        });
         let source = self.source;
         let file = self.file()?;
         let left = file.size()?.saturating_sub(offset as u64);
-        window.resize(
-            usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max),
-            0,
-        );
-        source.read_at(file, &mut window, offset as u64)?;
-        self.read_bytes += window.len();
+        let length = usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max);
+        window.resize(length, 0);
+        let kept = kept.min(length);
+        source.read_at(file, &mut window[kept..], (offset + kept) as u64)?;
+        self.read_bytes += length - kept;
         self.window = ReadWindow {
             bytes: window,
             offset,

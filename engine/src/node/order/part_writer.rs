@@ -4,12 +4,13 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::part::{BODIES_MAGIC, Place, Record, Stored, bodies_path, notes_path, stored_bytes};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::part::{Place, Record, Stored, bodies_header, bodies_path, notes_path, stored_bytes};
 use crate::disk::file_system::{self, Access};
 use crate::disk::folder::File;
 use crate::execution::notes::Note;
 use crate::journal::archive::write_body;
-use crate::journal::format::SALT_AT;
 use crate::platform;
 use crate::types::Decree;
 
@@ -40,8 +41,6 @@ pub(super) struct PartWriter {
     pub bytes: u64,
     /// The paths of the notes file and the bodies file.
     pub paths: [PathBuf; 2],
-    /// Frequent syncs slow this writer down, but shorten the journal's waits for the disk.
-    pub syncs_each_write: bool,
     notes: Appending,
     /// None if the bodies are in a segment.
     bodies: Option<Appending>,
@@ -63,6 +62,8 @@ struct Appending {
     unwritten: Vec<u8>,
     written: usize,
     synced: usize,
+    /// Of the written bytes, if somebody wants it.
+    checksum: Option<Box<Xxh3>>,
 }
 
 impl Appending {
@@ -72,6 +73,7 @@ impl Appending {
             unwritten: Vec::with_capacity(UNWRITTEN_BYTES),
             written: 0,
             synced: 0,
+            checksum: None,
         })
     }
 
@@ -82,6 +84,9 @@ impl Appending {
     fn write(&mut self, flush: Flush) -> io::Result<()> {
         if !self.unwritten.is_empty() {
             self.file.write_at(&self.unwritten, self.written as u64)?;
+            if let Some(checksum) = &mut self.checksum {
+                checksum.update(&self.unwritten);
+            }
             self.written = self.len();
             self.unwritten.clear();
         }
@@ -104,6 +109,9 @@ impl PartWriter {
         let paths = paths(folder, first).map(|path| path.with_added_extension("new"));
         let mut part = PartWriter::create(paths, first, None)?;
         part.is_incoming = true;
+        for file in part.bodies.iter_mut().chain([&mut part.notes]) {
+            file.checksum = Some(Box::default());
+        }
         Ok(part)
     }
 
@@ -125,10 +133,9 @@ impl PartWriter {
             let mut salt = [0; 8];
             let mut own = Appending::create(bodies)?;
             platform::fill_random(&mut salt).map_err(|why| io::Error::other(why.to_string()))?;
-            own.unwritten.extend(BODIES_MAGIC);
-            own.unwritten.resize(SALT_AT, 0);
-            own.unwritten.extend(salt);
-            (u64::from_le_bytes(salt), Some(own))
+            let salt = u64::from_le_bytes(salt);
+            own.unwritten.extend(bodies_header(salt));
+            (salt, Some(own))
         };
         Ok(PartWriter {
             decrees: first..first,
@@ -138,8 +145,13 @@ impl PartWriter {
             salt,
             paths,
             is_incoming: false,
-            syncs_each_write: false,
         })
+    }
+
+    /// What a backup's manifest lists for the notes and the bodies of an incoming part, once they are written.
+    pub fn checksums(&self) -> Option<[u128; 2]> {
+        let of = |file: &Appending| Some(file.checksum.as_ref()?.digest128());
+        Some([of(&self.notes)?, of(self.bodies.as_ref()?)?])
     }
 
     /// The salt of the linked segment. None if the part has its own bodies file.
@@ -173,7 +185,7 @@ impl PartWriter {
             };
             if own.unwritten.len() >= WRITE_BYTES {
                 // A long sync would hold up the journal.
-                let syncs = self.syncs_each_write || own.len() - own.synced >= 8 * WRITE_BYTES;
+                let syncs = own.len() - own.synced >= 8 * WRITE_BYTES;
                 own.write(if syncs { Flush::Sync } else { Flush::NoSync })?;
             }
         }

@@ -12,14 +12,30 @@ impl KeptOrder {
         self.peers.lock().missing = missing;
     }
 
-    /// Only the links and the copies of the `serving` peers count.
-    pub fn peer_reports(&self, serving: NodeSet) -> PeerReports {
+    /// The peers that say that they do not take part, because they lag or for any other reason.
+    pub fn unready_peers(&self) -> NodeSet {
+        let fresh = self.fresh_bulletins();
+        let peers = self.peers.lock();
+        let is_unready = |node: &NodeId| {
+            let missed = peers.missed_by.get(node);
+            missed.is_some_and(|missed| missed.contains(*node))
+        };
+        let nodes = fresh.iter().map(|(node, _)| *node);
+        nodes.filter(is_unready).collect()
+    }
+
+    /// Only the `linked` peers count. A `missing` one may still serve its copy, such as from a full
+    /// disk.
+    pub fn peer_reports(&self, linked: NodeSet, missing: NodeSet) -> PeerReports {
         let mut bulletins = self.fresh_bulletins();
         let repairing = bulletins.iter().filter(|(_, it)| it.is_repairing);
         let mut reports = PeerReports {
             repairing: repairing.map(|(node, _)| node.0).collect(),
             ..PeerReports::default()
         };
+        bulletins.retain(|(node, _)| linked.contains(*node));
+        reports.copies = self.copies_elsewhere(&bulletins);
+        let serving = linked.minus(missing);
         bulletins.retain(|(node, _)| serving.contains(*node));
         for (by, _) in &bulletins {
             let missed = self.peers.lock().missed_by.get(by).copied();
@@ -31,7 +47,6 @@ impl KeptOrder {
                 }
             }
         }
-        reports.copies = self.copies_elsewhere(&bulletins);
         reports
     }
 

@@ -3,17 +3,19 @@
 //! ```text
 //! TAG | 0 | a question or an inquiry
 //! TAG | 1 | its answer
-//! TAG | 2 | a bulletin | a bitmap of the nodes that its sender misses; both in postcard's format
+//! TAG | 2 | a bulletin | a bitmap of the nodes that its sender misses | its last expired decree
 //! TAG | 3 | a notice of the gate, which `host/gating.rs` takes
 //! ```
 //!
-//! Releases before 0.3.0 count them as malformed. Release 0.3.0 ignores what follows a bulletin.
+//! All is in postcard's format. Releases before 0.3.0 count these messages as malformed. Release 0.3.0
+//! ignores what follows a bulletin, and release 0.4.0 what follows the bitmap.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use twostep_net::queue::Sender;
 use twostep_net::{Body, WakeUp};
@@ -89,6 +91,8 @@ pub(super) struct HeardBulletin {
     /// The number of census rounds since the bulletin arrived.
     pub age_rounds: u32,
     pub bulletin: Bulletin,
+    /// The last decree that has expired in its sender's retention table, or 0.
+    pub expired: u64,
 }
 
 impl Peers {
@@ -147,8 +151,8 @@ impl Peers {
         has_any
     }
 
-    pub fn send_bulletin(&self, node: NodeId, bulletin: &Bulletin) {
-        let bytes = encode(bulletin, self.lock().missing);
+    pub fn send_bulletin(&self, node: NodeId, bulletin: &Bulletin, expired: u64) {
+        let bytes = encode(bulletin, self.lock().missing, expired);
         self.send(node, BULLETIN, &bytes, Vec::new());
     }
 
@@ -182,11 +186,12 @@ impl Peers {
                 self.wake_upkeep();
             }
             (&BULLETIN, bulletin) => {
-                let (bulletin, missing) = decode(bulletin)?;
+                let (bulletin, missing, expired) = decode(bulletin)?;
                 let mut state = self.lock();
                 let heard = HeardBulletin {
                     age_rounds: 0,
                     bulletin,
+                    expired,
                 };
                 state.heard.insert(from, heard);
                 state.missed_by.insert(from, missing);
@@ -234,21 +239,29 @@ impl Peers {
     }
 }
 
-fn encode(bulletin: &Bulletin, missing: NodeSet) -> Vec<u8> {
+fn encode(bulletin: &Bulletin, missing: NodeSet, expired: u64) -> Vec<u8> {
     let bits: u128 = missing.iter().map(|node| 1_u128 << node.0).sum();
-    postcard::to_stdvec(&(bulletin, bits)).expect("memory takes any bulletin")
+    postcard::to_stdvec(&(bulletin, bits, expired)).expect("memory takes any bulletin")
 }
 
-fn decode(bytes: &[u8]) -> Option<(Bulletin, NodeSet)> {
-    let (bulletin, rest) = postcard::take_from_bytes::<Bulletin>(bytes).ok()?;
-    let bits: u128 = match rest {
-        [] => 0,
-        rest => postcard::from_bytes(rest).ok()?,
-    };
+/// Takes the next field, which the messages of earlier releases lack.
+fn later_field<T: DeserializeOwned + Default>(rest: &mut &[u8]) -> Option<T> {
+    if rest.is_empty() {
+        return Some(T::default());
+    }
+    let field;
+    (field, *rest) = postcard::take_from_bytes(rest).ok()?;
+    Some(field)
+}
+
+fn decode(bytes: &[u8]) -> Option<(Bulletin, NodeSet, u64)> {
+    let (bulletin, mut rest) = postcard::take_from_bytes::<Bulletin>(bytes).ok()?;
+    let bits: u128 = later_field(&mut rest)?;
+    let expired = later_field(&mut rest)?;
     let missing = (0..128_u16)
         .filter(|node| bits >> node & 1 == 1)
         .map(NodeId);
-    (bulletin.holdings.is_bounded()).then(|| (bulletin, missing.collect()))
+    (bulletin.holdings.is_bounded()).then(|| (bulletin, missing.collect(), expired))
 }
 
 #[cfg(test)]
@@ -273,11 +286,19 @@ mod tests {
         let pinned = "03 04 ac02 0205060709 01 00 01 0a0b".replace(' ', "");
         let written = postcard::to_stdvec(&bulletin).unwrap();
         assert_eq!(hex::encode(&written), pinned);
-        assert_eq!(decode(&written), Some((bulletin.clone(), NodeSet::EMPTY)));
+        assert_eq!(
+            decode(&written),
+            Some((bulletin.clone(), NodeSet::EMPTY, 0))
+        );
         let missing = NodeSet::from_iter([0, 7].map(NodeId));
-        let longer = encode(&bulletin, missing);
-        assert_eq!(hex::encode(&longer), pinned + "8101");
-        assert_eq!(decode(&longer), Some((bulletin.clone(), missing)));
+        let longer = encode(&bulletin, missing, 9);
+        assert_eq!(hex::encode(&longer), pinned + "810109");
+        assert_eq!(decode(&longer), Some((bulletin.clone(), missing, 9)));
+        let of_fourth_release = &longer[..longer.len() - 1];
+        assert_eq!(
+            decode(of_fourth_release),
+            Some((bulletin.clone(), missing, 0))
+        );
         assert_eq!(postcard::from_bytes(&longer), Ok(bulletin.clone()));
         assert_eq!(postcard::from_bytes(&written), Ok(bulletin));
         assert_eq!([QUESTION, ANSWER, BULLETIN], [0, 1, 2]);

@@ -10,7 +10,7 @@
 //! does not hold up what correct learners can send.
 //!
 //! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
-//! [`RepairPace`] leaves most of the machine to the clients.
+//! A missing copy matters more than latency, so the repair takes all that [`RepairRate`] allows.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ use super::census::Recipients;
 use super::history::History;
 use super::part::{Place, Stored};
 use super::part_writer::{NOTES_BYTES_MAX, PartWriter};
-use super::repair_pace::RepairPace;
+use super::repair_rate::RepairRate;
 use super::retention::Retention;
 use super::upkeep::Upkeep;
 use crate::configuration::Configuration;
@@ -67,7 +67,7 @@ struct Repair<'a> {
     peers: NodeSet,
     fetcher: Fetcher<ExecutedDecree>,
     timeout: Timeout,
-    pace: RepairPace,
+    rate: RepairRate,
     /// Whether this round waits for each learner.
     is_patient: bool,
     /// The learners that have claimed a decree and not sent it, since the order was last whole.
@@ -84,7 +84,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         peers: NodeSet::EMPTY,
         fetcher: new_fetcher(upkeep),
         timeout: Timeout::default(),
-        pace: RepairPace::default(),
+        rate: RepairRate::default(),
         is_patient: false,
         withholding: NodeSet::EMPTY,
         span_began: Time(0),
@@ -305,8 +305,7 @@ impl Repair<'_> {
             let epoch = self.upkeep.order.configuration();
             let catalog = agreed.within(epoch.limits());
             let decrees = drive(&mut self.upkeep, |links| {
-                self.pace
-                    .work(|| self.fetcher.step(links, self.peers, &catalog))
+                self.fetcher.step(links, self.peers, &catalog)
             })
             .await;
             if decrees.is_empty() {
@@ -319,13 +318,13 @@ impl Repair<'_> {
                 part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
             }
-            part.syncs_each_write = self.pace.is_busy;
             let summaries = &span.decrees[agreed.place(next)..];
-            let bound = self.authenticator_bound();
-            self.pace
-                .work(|| store(&mut part, &decrees, summaries, bound))?;
-            self.pace.rest(self.upkeep).await;
-            self.fetcher.bounds.piece_bytes = self.pace.piece_bytes(self.fetcher.round_trip());
+            let bytes_before = part.bytes;
+            store(&mut part, &decrees, summaries, self.authenticator_bound())?;
+            self.upkeep.on_fetched(&(next..part.decrees.end));
+            self.rate
+                .spend(self.upkeep, part.bytes - bytes_before)
+                .await;
         }
         self.keep(part, is_below_floor).await
     }
@@ -346,11 +345,12 @@ impl Repair<'_> {
                 part.add_certificate(decree, &bytes);
             }
         }
+        lock(&self.upkeep.repair).on_part_ended();
         if !decrees.is_empty() && !shelf.lock().can_add_part(&decrees) {
             self.upkeep.order.peers.wake_upkeep();
             return Ok(());
         }
-        self.pace.work(|| shelf.take(part))?;
+        shelf.take(part)?;
         let mut contents = shelf.lock();
         if is_below_floor && !decrees.is_empty() {
             contents.lower_floor(decrees.start);

@@ -1,21 +1,25 @@
 //! Manages the file `reserve` in a node's directory. Shortening the retention needs some space,
-//! even on a full disk. The file keeps the node and other programs from using that space. Its
-//! content is irrelevant.
+//! even on a full disk. The file keeps the node and other programs from using that space. Only its
+//! allocated blocks count: some file systems, such as ZFS, allocate none for zeros.
 
 use std::io;
 use std::path::Path;
 
+use tracing::info;
 use twostep_protocol::__private::Space;
 
 use crate::disk::file_system::{self, Access};
-use crate::disk::folder::DiskFolder;
+use crate::disk::folder::{DiskFolder, File};
 use crate::journal::writer::RESERVED_SEGMENTS;
+use crate::platform;
 
 const RESERVE_FILE: &str = "reserve";
 /// Extra space for notes, small files and the file system's metadata.
 const SLACK_BYTES: u64 = 1 << 20;
 /// The space that the node may need during startup.
 const START_BYTES: u64 = 256 << 10;
+/// One turn writes at most this much into the reserve.
+const WRITTEN_BYTES_MAX: u64 = 4 << 20;
 
 /// The sizes that determine the reserve.
 #[derive(Clone, Copy)]
@@ -83,19 +87,57 @@ impl Needs {
     }
 }
 
-pub(super) fn held_bytes(node: &Path) -> u64 {
-    file_system::metadata(&node.join(RESERVE_FILE)).map_or(0, |file| file.bytes)
+/// The length of the reserve, and how much of that is allocated.
+fn measure(node: &Path) -> (u64, u64) {
+    let file = file_system::metadata(&node.join(RESERVE_FILE));
+    file.map_or((0, 0), |it| (it.bytes, it.bytes.min(it.allocated_bytes)))
 }
 
-pub(super) fn resize(node: &Path, bytes: u64) -> io::Result<()> {
-    let file = file_system::open(&node.join(RESERVE_FILE), Access::WriteOrCreate)?;
-    let before = file.size()?;
-    if bytes < before || bytes == 0 {
-        // Some file systems reuse the blocks only after a sync.
-        return file.set_len(bytes).and_then(|()| file.sync());
+pub(super) fn held_bytes(node: &Path) -> u64 {
+    measure(node).1
+}
+
+#[derive(Default)]
+pub(super) struct Reserve {
+    /// Whether the file system has left zeros unallocated, so that the file needs random bytes.
+    needs_content: bool,
+}
+
+impl Reserve {
+    /// With `needs_content`, growing may take several calls.
+    pub fn resize(&mut self, node: &Path, bytes: u64) -> io::Result<()> {
+        let file = file_system::open(&node.join(RESERVE_FILE), Access::WriteOrCreate)?;
+        let (mut length, held) = measure(node);
+        if held + SLACK_BYTES < length && !std::mem::replace(&mut self.needs_content, true) {
+            info!(
+                "this file system allocates no space for zeros, so the reserve gets random bytes"
+            );
+            length = held;
+            file.set_len(length)?;
+        }
+        if bytes < length || bytes == 0 {
+            // Some file systems reuse the blocks only after a sync.
+            return file.set_len(bytes).and_then(|()| file.sync());
+        }
+        let grown = if self.needs_content {
+            append_random(&*file, length, WRITTEN_BYTES_MAX.min(bytes - length))
+        } else {
+            file.preallocate(bytes)
+        };
+        grown.or_else(|error| file.set_len(length).and(Err(error)))
     }
-    file.preallocate(bytes)
-        .or_else(|error| file.set_len(before).and(Err(error)))
+}
+
+fn append_random(file: &dyn File, length: u64, bytes: u64) -> io::Result<()> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    let mut content = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+    platform::fill_random(&mut content).map_err(|why| io::Error::other(why.to_string()))?;
+    file.write_at(&content, length)?;
+    file.sync()?;
+    file.drop_cache();
+    Ok(())
 }
 
 /// Releases a little of the reserve, so that the node can start on a full disk.
@@ -104,7 +146,7 @@ pub(crate) fn spare_for_start(node: &Path) {
     let free = || DiskFolder::open_to_read(node)?.free_bytes();
     if held > 0 && free().is_ok_and(|free| free < START_BYTES / 2) {
         // If this fails, startup reports the write that lacks space.
-        let _ = resize(node, held.saturating_sub(START_BYTES));
+        let _ = Reserve::default().resize(node, held.saturating_sub(START_BYTES));
     }
 }
 

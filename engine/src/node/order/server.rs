@@ -8,8 +8,10 @@ use twostep_net::queue::Receiver;
 use super::history::History;
 use super::job::Job;
 use super::shared::KeptOrder;
+use super::shelf::Expiry;
 use crate::disk::folder::DiskFolder;
 use crate::disk::lock;
+use crate::execution::producers::wire::Place;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::order::answers::{Saved, answer};
 use crate::order::inquiry::Inquiry;
@@ -66,6 +68,9 @@ impl Server {
                 Some(next) => Content::Lacks(next),
                 None => return answer(&recent, &mut self.history, client, question),
             },
+            Asked::Inquiry(Inquiry::RestOfDecree { decree, index }) => {
+                encoded(&recent.retention().rest_of_decree(Place { decree, index }))
+            }
             Asked::Inquiry(Inquiry::Summaries { below }) => self.summaries(below),
             Asked::Inquiry(Inquiry::Certificates { from, below }) => {
                 encoded(&self.history.certificates(from..below, PIECE_BYTES_MAX / 2))
@@ -77,8 +82,12 @@ impl Server {
     /// Where the order continues, if the question is about operations that have expired.
     fn first_unexpired(&self, question: Question) -> Option<u64> {
         let shelf = self.history.order.shelf.as_ref()?;
-        let expired = shelf.expiry().expired;
-        let kept_from = shelf.lock().floor().min(expired);
+        let Expiry {
+            expired,
+            wanted_from,
+            ..
+        } = shelf.expiry();
+        let kept_from = shelf.lock().floor().min(wanted_from);
         match question.topic {
             Topic::Digests if (1..=expired).contains(&question.offset) => Some(expired + 1),
             Topic::Digests | Topic::Decrees if question.decree < kept_from => Some(kept_from),

@@ -259,7 +259,7 @@ impl KeptOrder {
         let contents = shelf.lock();
         let saved = Some(contents.next_held(1)).filter(|oldest| *oldest < contents.end());
         let oldest = saved.into_iter().chain(in_memory).min()?;
-        Some(oldest.max(contents.floor().min(shelf.expiry().expired)))
+        Some(oldest.max(contents.floor().min(shelf.expiry().wanted_from)))
     }
 
     pub fn holdings(&self) -> Holdings {

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use twostep_protocol::__private::{GateReport, Space};
 
 use super::forecast::Forecast;
-use super::reserve::{self, Needs};
+use super::reserve::{self, Needs, Reserve};
 use super::shared::{EpochFiles, KeptOrder};
 use super::space_signals::{MeasuredSpace, SpaceSignals};
 use super::upkeep::Upkeep;
@@ -72,6 +72,10 @@ impl KeptOrder {
         std::mem::replace(&mut known, report)
     }
 
+    pub fn is_gate_shut(&self) -> bool {
+        lock(&self.space().gate).space > Space::Ample
+    }
+
     pub fn space_status(&self) -> SpaceStatus {
         let measured = self.measured_space().unwrap_or_default();
         let gate = lock(&self.space().gate);
@@ -79,6 +83,7 @@ impl KeptOrder {
             lasts_seconds: measured.lasts_seconds,
             reserve_file_bytes: measured.reserve_file_bytes,
             is_gate_shut: gate.space > Space::Ample,
+            gate_needs_node: gate.needs_this_node,
             wasted_bytes: self.space().metered.wasted_bytes.load(Ordering::Relaxed),
             wasteful_leaders: gate.suspicions,
             rationed: gate.throttled.iter().map(ToString::to_string).collect(),
@@ -91,6 +96,7 @@ pub(super) async fn watch(upkeep: &Upkeep, segment_bytes_max: u64) {
         upkeep,
         segment_bytes_max,
         forecast: Forecast::default(),
+        reserve: Reserve::default(),
         level: Space::Ample,
         is_tight: false,
         is_reserve_failing: false,
@@ -115,6 +121,7 @@ struct Watch<'a> {
     upkeep: &'a Upkeep,
     segment_bytes_max: u64,
     forecast: Forecast,
+    reserve: Reserve,
     level: Space,
     is_tight: bool,
     is_reserve_failing: bool,
@@ -131,10 +138,12 @@ impl Watch<'_> {
         // Operators may have moved a directory to another disk.
         let folders = [&files.journal, &files.snapshots, &self.upkeep.shelf.folder];
         let free = |path: &Path| DiskFolder::open_to_read(path).ok()?.free_bytes().ok();
-        let Some(free) = folders.into_iter().filter_map(|path| free(path)).min() else {
+        let disks = folders.into_iter().filter_map(|it| Some((free(it)?, it)));
+        let Some((free, fullest)) = disks.min() else {
             self.publish(0, 0);
             return None;
         };
+        self.upkeep.order.health.figures().disk_bytes = file_system::disk_bytes(fullest);
         let active = files.index.segments().0.last().map_or(0, |it| it.length);
         let segment = (2 * active).min(self.segment_bytes_max).max(active);
         let snapshot = snapshot_bytes(&files.snapshots).unwrap_or(0);
@@ -179,7 +188,10 @@ impl Watch<'_> {
             files.index.ask_for_purge();
             order.is_segment_requested.store(true, Ordering::Release);
         }
-        let is_needed = self.level > Space::Ample && lock(&order.space().gate).may_use_reserve;
+        // A single full node needs room to catch up with those that have executed a shorter retention.
+        let is_behind = self.upkeep.expired_elsewhere() > order.executed();
+        let may_use = is_behind || lock(&order.space().gate).may_use_reserve;
+        let is_needed = self.level > Space::Ample && may_use;
         let wanted = if is_needed {
             0
         } else {
@@ -201,7 +213,7 @@ impl Watch<'_> {
     }
 
     fn resize_reserve(&mut self, node: &Path, bytes: u64) {
-        let resized = reserve::resize(node, bytes);
+        let resized = self.reserve.resize(node, bytes);
         let was_failing = std::mem::replace(&mut self.is_reserve_failing, resized.is_err());
         match resized {
             Ok(()) if bytes == 0 => {

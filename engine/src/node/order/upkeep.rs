@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use super::erasure::ErasurePace;
+use super::repair_progress::RepairProgress;
 use super::scrub_state::ScrubState;
 use super::shared::KeptOrder;
 use super::shelf::Shelf;
@@ -19,6 +21,8 @@ pub(super) struct Upkeep {
     pub order: Arc<KeptOrder>,
     pub shelf: Arc<Shelf>,
     pub scrub: ScrubState,
+    pub erasure: ErasurePace,
+    pub repair: Mutex<RepairProgress>,
     /// Whether the journal's scrub needs a window of NOOPs to make corrupt votes obsolete.
     pub needs_noop_fill: AtomicBool,
     /// The earliest time for which a job waits.
@@ -33,6 +37,8 @@ impl Upkeep {
             order,
             shelf,
             scrub,
+            erasure: ErasurePace::default(),
+            repair: Mutex::default(),
             needs_noop_fill: AtomicBool::new(false),
             due: Mutex::default(),
             started: OnceLock::new(),

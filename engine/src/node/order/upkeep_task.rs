@@ -5,6 +5,7 @@
 //! | `census` | tells the other nodes what this one has, and counts the copies |
 //! | `space` | compares the free space with what all stores need next |
 //! | `retention` | removes old decrees |
+//! | `erasure` | removes their bytes from the journal |
 //! | `repair` | fetches the decrees that the shelf lacks |
 //! | `scrub` | reads the order, the journal and the snapshots, and repairs corruption |
 //!
@@ -16,12 +17,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Instant;
 
-use futures_util::future::{join3, join5};
+use futures_util::future::{join, join3, join5};
 
 use super::retention::{self, Retention};
 use super::shelf::Sweep;
 use super::upkeep::Upkeep;
-use super::{census, repair, scrub, space};
+use super::{census, erasure, repair, scrub, space};
 use crate::node::setup::tunables::NodeOptions;
 use crate::platform::{Next, Task};
 
@@ -45,7 +46,7 @@ impl UpkeepTask {
             let scrub = join3(scrub::order(own), scrub::suspects(own), scrub::state(own));
             let space = space::watch(own, segment_bytes);
             let census = census::run(own);
-            let retention = retention::run(own, &kept);
+            let retention = join(retention::run(own, &kept), erasure::run(own));
             let repair = repair::run(own, &kept);
             join5(space, retention, census, repair, scrub).await;
         });

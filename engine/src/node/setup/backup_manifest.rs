@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -27,18 +27,24 @@ const MANIFEST_FILE: &str = "manifest";
 const FORMAT: &str = "twostep backup 1\n";
 const MARK: &str = "# The file `manifest` lists the files of this backup.\n";
 const PIECE_BYTES: usize = 1 << 20;
+/// A smaller file is cheap to copy, and its copies do not rot together.
+const LINKED_BYTES_MIN: u64 = 16 << 20;
+
+/// The checksums of files that were just written or read, so that nobody need read them again.
+pub(crate) type Checksums = BTreeMap<PathBuf, u128>;
 
 /// The checksums of the files, by their paths within the backup.
 pub(crate) struct Manifest(BTreeMap<String, u128>);
 
 impl Manifest {
     /// Writes the manifest, and then the cluster file. So an interrupted copy is no backup.
-    pub fn seal(folder: &Path, cluster_text: &str) -> io::Result<()> {
+    pub fn seal(folder: &Path, cluster_text: &str, known: &Checksums) -> io::Result<()> {
         let cluster_text = format!("{cluster_text}{MARK}");
         let sum = xxh3_128(cluster_text.as_bytes());
         let mut text = format!("{FORMAT}{sum:032x} {CLUSTER_FILE}\n");
         for name in files_in(folder)? {
-            let _ = writeln!(text, "{:032x} {name}", checksum(&folder.join(&name))?);
+            let sum = checksum(&folder.join(&name), known)?;
+            let _ = writeln!(text, "{sum:032x} {name}");
         }
         let _ = writeln!(text, "{:032x}", xxh3_128(text.as_bytes()));
         file_system::replace_shared(folder, MANIFEST_FILE, text.as_bytes())?;
@@ -89,13 +95,30 @@ impl Manifest {
 
     /// Reads the files, and yields an error for each one that is missing or changed.
     pub fn faults(&self, folder: &Path) -> impl Iterator<Item = FileError> {
+        static NONE: Checksums = Checksums::new();
+        self.faults_among(folder, |_| true, &NONE)
+    }
+
+    /// The same for the paths that `is_checked` chooses. It reads no file whose checksum is `known`.
+    pub fn faults_among(
+        &self,
+        folder: &Path,
+        is_checked: impl Fn(&Path) -> bool,
+        known: &Checksums,
+    ) -> impl Iterator<Item = FileError> {
         self.0.iter().filter_map(move |(name, expected)| {
-            let path = folder.join(name);
-            match checksum(&path) {
+            let path = Some(folder.join(name)).filter(|path| is_checked(path))?;
+            match checksum(&path, known) {
                 Ok(found) => (found != *expected).then(|| changed(&path)),
                 Err(error) => Some(unusable(&path, &error)),
             }
         })
+    }
+
+    /// An error for a listed file that is absent. It reads none.
+    pub fn missing_file(&self, folder: &Path) -> Option<FileError> {
+        let mut paths = self.0.keys().map(|name| folder.join(name));
+        paths.find_map(|path| Some(unusable(&path, &file_system::metadata(&path).err()?)))
     }
 }
 
@@ -123,7 +146,10 @@ fn files_in(folder: &Path) -> io::Result<Vec<String>> {
     Ok(files)
 }
 
-fn checksum(path: &Path) -> io::Result<u128> {
+fn checksum(path: &Path, known: &Checksums) -> io::Result<u128> {
+    if let Some(sum) = known.get(path) {
+        return Ok(*sum);
+    }
     let mut hasher = Xxh3::new();
     read_pieces(path, |piece, _| {
         hasher.update(piece);
@@ -146,6 +172,31 @@ pub(crate) fn copy_if_present(from: &Path, to: &Path, name: &str) -> io::Result<
         copy.sync()?;
     }
     file_system::sync_folder(to)
+}
+
+/// Gives the new folder `to` all files of the backup `from`, durably. It links the parts of the order and
+/// other large files, unless they are on another file system.
+pub fn share_backup(from: &Path, to: &Path) -> io::Result<()> {
+    DiskFolder::create(to)?;
+    let mut names = file_system::list(from)?;
+    // An interrupted copy is no backup.
+    names.sort_by_key(|name| name == CLUSTER_FILE);
+    for name in names {
+        let source = from.join(&name);
+        if file_system::is_folder(&source) {
+            share_backup(&source, &to.join(&name))?;
+        } else if !is_bulk(&source) || file_system::link(&source, &to.join(&name)).is_err() {
+            copy_if_present(from, to, &name)?;
+        }
+    }
+    file_system::sync_folder(to)
+}
+
+fn is_bulk(path: &Path) -> bool {
+    let is_part = path
+        .extension()
+        .is_some_and(|it| it == "notes" || it == "bodies");
+    is_part || file_system::metadata(path).is_ok_and(|it| it.bytes >= LINKED_BYTES_MIN)
 }
 
 fn read_pieces(path: &Path, mut take: impl FnMut(&[u8], u64) -> io::Result<()>) -> io::Result<()> {

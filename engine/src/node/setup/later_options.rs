@@ -41,7 +41,7 @@ pub(crate) const LATER_TUNABLES: &[LaterTunable] = &[
     LaterTunable {
         key: "scrub_bytes_per_s",
         unit: "BYTES",
-        help: "Maximum bytes per second that the scrub reads. Raise it if a pass takes longer than its period, and lower it on a slow disk",
+        help: "Maximum bytes per second that the scrub reads. With the default value, the scrub reads faster if its period needs that. Set another value to protect a slow disk",
         range: 64 << 10..=1 << 40,
         field: |options| &mut options.scrub.bytes_per_s,
     },

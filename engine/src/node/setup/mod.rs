@@ -1,6 +1,7 @@
 //! The files and options of nodes and clients.
 
 pub(crate) mod backup_manifest;
+pub(crate) mod backup_progress;
 pub(crate) mod bearer_token;
 mod cgroup;
 pub mod client_folder;

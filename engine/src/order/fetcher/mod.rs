@@ -152,11 +152,6 @@ impl<T> Fetcher<T> {
         each.map_or(0, |each| self.bounds.window_bytes / (each + ITEM_BYTES)) as u64
     }
 
-    /// The round trip to the nearest f+1 sources.
-    pub fn round_trip(&self) -> Option<Duration> {
-        self.sources.round_trip()
-    }
-
     /// Suspends these sources from the next step on.
     pub fn avoid(&mut self, nodes: NodeSet) {
         self.sources.avoided = nodes;

@@ -6,12 +6,13 @@ use std::sync::mpsc::Receiver;
 use twostep_engine::machine::JournalState;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::control::{Answer, Request};
+use twostep_engine::node::status::NodeStatus;
 use twostep_engine::node::tunables::StateForm;
 use twostep_engine::types::{NodeId, NodeSet};
 
 use super::World;
 use crate::byzantine::clients::BAD_SIGNATURE;
-use crate::checkers::{Finding, Property, Violation, found};
+use crate::checkers::{Finding, Property, Violation};
 use crate::computer::instant;
 use crate::disk::DiskFate;
 use crate::random::Random;
@@ -207,7 +208,7 @@ impl World<'_> {
                 operator.backups += 1;
                 return self.back_up(node, &format!("/restored-{}", operator.backups), after);
             }
-            Step::Status => return self.check_status(node, random.chance(500)),
+            Step::Status => return self.status_of(node, random.chance(500)).map(drop),
             Step::ForceLead => {
                 let others = sound
                     .into_iter()
@@ -255,7 +256,7 @@ impl World<'_> {
     }
 
     /// The answer waits for the decrees that the node has delivered.
-    fn check_status(&mut self, node: NodeId, digests: bool) -> Result<(), Finding> {
+    pub(super) fn status_of(&mut self, node: NodeId, digests: bool) -> Result<NodeStatus, Finding> {
         let (asked, mut answer) = (self.ask_node(node, Request::Status { digests })?, None);
         let waited = self.run(self.rest_bound(), |_| {
             answer = asked.try_recv().ok();
@@ -264,11 +265,11 @@ impl World<'_> {
         waited.map_err(|found| (found.property, found.what))?;
         self.reached.note("status");
         match answer {
-            Some(Answer::Status(status)) if status.node == node.0 => Ok(()),
-            other => found(
+            Some(Answer::Status(status)) if status.node == node.0 => Ok(*status),
+            other => Err((
                 Property::Conduct,
                 format!("n{} tells no status: {other:?}", node.0),
-            ),
+            )),
         }
     }
 }

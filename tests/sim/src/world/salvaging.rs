@@ -16,7 +16,7 @@ use std::sync::Arc;
 use twostep_engine::__private::host::{self, Host};
 use twostep_engine::__private::mount;
 use twostep_engine::__private::salvage::{
-    Choices, OldClients, Salvage, Source, StoredOrder, capture,
+    Choices, OldClients, Progress, Salvage, Source, StoredOrder, capture,
 };
 use twostep_engine::clients::{Admins, ClientDirectory};
 use twostep_engine::configuration::PROTOCOL_VERSION;
@@ -162,7 +162,7 @@ impl World<'_> {
                 survivor: self.nodes[*node].computer.disk.clone(),
                 site: site.disk.clone(),
             }));
-            capture(&self.config_of(*node)?, backup, None, drop)?;
+            capture(&self.config_of(*node)?, backup, None, Progress::default())?;
         }
         Ok(backups)
     }
@@ -207,7 +207,9 @@ impl World<'_> {
     fn settle(&mut self, backups: &[PathBuf], survivors: &[NodeId]) -> Outcome<Option<Salvage>> {
         let mut choices = Choices::default();
         loop {
-            let sources = backups.iter().map(|backup| Source::check(backup, drop));
+            let sources = backups
+                .iter()
+                .map(|backup| Source::check(backup, &Progress::default()));
             let sources = sources.collect::<Result<Vec<_>, _>>()?;
             if let Some(fault) = sources.iter().find_map(|it| it.faults.first()) {
                 return Err(fault.to_string().into());
@@ -278,7 +280,7 @@ impl World<'_> {
             ..first.clone()
         });
         DiskFolder::create(folder)?;
-        salvage.write(&folder.join(BACKUP_FOLDER), &heritage, drop)?;
+        salvage.write(&folder.join(BACKUP_FOLDER), &heritage, &Progress::default())?;
         host::found(
             folder,
             (&cluster, &[]),

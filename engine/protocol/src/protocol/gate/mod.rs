@@ -59,6 +59,8 @@ pub struct GateReport {
     pub is_active: bool,
     /// The level that holds for the cluster.
     pub space: Space,
+    /// Whether the gate is open, and would shut without this node.
+    pub needs_this_node: bool,
     pub may_use_reserve: bool,
     /// The clients that this node has lately slowed as leader, ascending.
     pub throttled: Vec<ClientId>,
@@ -234,10 +236,13 @@ impl Gate {
         }
         self.follow_notices(ordering, change, turn);
         self.plan_snapshot(ordering, turn);
+        let cluster = &member.configuration;
+        let without_me = self.notices.space_if_only(member.others(), cluster);
         port.report = Some(GateReport {
             is_active: true,
             // The host must not report a shortage that nobody has measured.
             space: self.readings.space.map_or(Space::Ample, |_| self.space),
+            needs_this_node: self.space == Space::Ample && without_me > Space::Ample,
             may_use_reserve: self.has_stayed_shut(turn),
             throttled: self.throttled.keys().copied().collect(),
             suspicions: self.suspicions,

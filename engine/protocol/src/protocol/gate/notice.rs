@@ -43,14 +43,20 @@ impl Notices {
 
     /// The worst level that some node reports, and without which the others lack a quorum.
     pub fn space(&self, cluster: &Configuration) -> Space {
+        self.space_if_only(cluster.nodes(), cluster)
+    }
+
+    /// The level that would hold if all other nodes than these were silent.
+    pub fn space_if_only(&self, heard: NodeSet, cluster: &Configuration) -> Space {
         let holds = |level: &Space| {
-            let better = self.senders(cluster.nodes(), |notice| notice.space < *level);
+            let better = self.senders(heard, |notice| notice.space < *level);
+            let worse = self.senders(heard, |notice| notice.space >= *level);
             let roles = [
                 cluster.acceptors(),
                 cluster.learners(),
                 cluster.proposers().iter().copied().collect(),
             ];
-            self.worst_space() >= *level
+            !worse.is_empty()
                 && roles
                     .iter()
                     .any(|role| role.minus(better).len() > cluster.f())

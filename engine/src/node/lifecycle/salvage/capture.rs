@@ -23,6 +23,7 @@ use crate::message::record::Record;
 use crate::node::lifecycle::backup::{Backup, BackupError, Draft};
 use crate::node::order::ORDER_FOLDER;
 use crate::node::order::salvaged::StoredOrder;
+use crate::node::setup::backup_progress::Progress;
 use crate::node::setup::cluster::JOURNAL_FOLDER;
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::machine_record::MachineRecord;
@@ -30,7 +31,7 @@ use crate::node::setup::tunables::Durability;
 use crate::order::write_certificate;
 
 /// Writes a backup with a tail into the new `folder`. It shares files with a `previous` backup, and
-/// tells each tenth of a large state. Returns why journals were not read whole.
+/// tells its progress. Returns why journals were not read whole.
 ///
 /// # Errors
 /// If the snapshot or the order cannot be copied. There is no such folder then.
@@ -38,13 +39,13 @@ pub fn capture(
     config: &NodeConfig,
     folder: &Path,
     previous: Option<&Path>,
-    tell: impl FnMut(usize) + Send + 'static,
+    progress: Progress,
 ) -> Result<Vec<String>, BackupError> {
     let mut draft = match Backup::of_node(config.clone()) {
         Err(BackupError::NoSnapshot(_)) if config.options.durability == Durability::Sync => {
             without_snapshot(config)?
         }
-        backup => backup?.on_progress(tell).into_draft(),
+        backup => backup?.telling(progress).into_draft(),
     };
     if let Some(previous) = previous {
         draft.share_with(previous)?;
@@ -96,6 +97,7 @@ fn without_snapshot(config: &NodeConfig) -> Result<Draft, BackupError> {
         sealed: None,
         orders: Vec::from_iter(has_order.then(|| config.folder.join(ORDER_FOLDER))),
         previous: None,
+        progress: Progress::default(),
         record: MachineRecord::load(&config.folder)?,
     })
 }

@@ -23,6 +23,7 @@ use crate::node::lifecycle::heritage::Heritage;
 use crate::node::lifecycle::testnet::TestnetPlan;
 use crate::node::order::salvaged::{StoredOrder, common_floor};
 use crate::node::order::{ORDER_FOLDER, backed_up};
+use crate::node::setup::backup_progress::Progress;
 use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
@@ -222,12 +223,12 @@ impl Salvage {
         &self,
         folder: &Path,
         heritage: &Heritage,
-        tell: impl FnMut(usize) + Send + 'static,
+        progress: &Progress,
     ) -> Result<(), BackupError> {
         let base = self.base();
         let mut sealed = base.snapshot.map(|_| base.sealed()).transpose()?;
         if let Some(sealed) = &mut sealed {
-            sealed.on_progress(Box::new(tell));
+            sealed.on_progress(progress.of_state());
         }
         let epoch = base.snapshot.map_or(0, |_| base.snapshot_epoch);
         let (earlier, later) = furthest(&self.sources).births.split_at(epoch);
@@ -245,6 +246,7 @@ impl Salvage {
             sealed,
             orders,
             previous: None,
+            progress: progress.clone(),
             record: self.record,
         };
         draft.write(folder, || {
@@ -276,7 +278,8 @@ impl Salvage {
         }
         let epochs = furthest(&self.sources).epochs();
         let results = base.snapshot.map(|it| it.results);
-        backed_up::verify(&order, &epochs, base.start(), results).map(drop).map_err(|why| {
+        let reading = &mut backed_up::Reading::default();
+        backed_up::verify(&order, &epochs, base.start(), results, reading).map(drop).map_err(|why| {
             let names = names(&unproved);
             let what = format!(
                 "the merged order does not verify: {why}. Certificates cover only a part of the order in {names}; leave out \

@@ -48,8 +48,9 @@ pub(crate) fn adopt_order(
     let (old, own) = (backup.join(ORDER_FOLDER), folder.join(ORDER_FOLDER));
     let replay = Replay::open(&backup, first)?;
     // A copy without its retention would make the node delete the order that it has just got.
-    let fault = Manifest::load(&backup)?.and_then(|it| it.faults(&backup).next());
-    if let Some(mut fault) = fault.filter(|_| !file_system::exists(&folder.join(MACHINE_FILE))) {
+    let is_unchecked = !file_system::exists(&folder.join(MACHINE_FILE));
+    let manifest = Manifest::load(&backup)?.filter(|_| is_unchecked);
+    if let Some(mut fault) = manifest.and_then(|it| it.faults(&backup).next()) {
         fault.what += "; copy the backup here again";
         return Err(fault.into());
     }

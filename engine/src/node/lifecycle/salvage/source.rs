@@ -21,9 +21,10 @@ use crate::node::lifecycle::backup::{
 use crate::node::lifecycle::durable::SNAPSHOTS_FOLDER;
 use crate::node::lifecycle::first_state;
 use crate::node::order::ORDER_FOLDER;
-use crate::node::order::backed_up::{self, BackedUpOrder};
+use crate::node::order::backed_up::{self, BackedUpOrder, Reading};
 use crate::node::order::salvaged::StoredOrder;
-use crate::node::setup::backup_manifest::Manifest;
+use crate::node::setup::backup_manifest::{Checksums, Manifest};
+use crate::node::setup::backup_progress::Progress;
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::file::FileError;
@@ -54,22 +55,47 @@ pub struct Source {
 }
 
 impl Source {
-    /// Reads all of a backup, and tells each tenth of a large state.
+    /// Reads all of a backup, but the order only once.
     ///
     /// # Errors
     /// If nothing of it can be used, because its cluster file or a birth is unreadable.
-    pub fn check(
+    pub fn check(folder: &Path, progress: &Progress) -> Result<Source, BackupError> {
+        Source::check_after(folder, None, progress)
+    }
+
+    /// The same without the parts of the order that it shares with a `previous` backup.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn check_after(
         folder: &Path,
-        tell: impl FnMut(usize) + Send + 'static,
+        previous: Option<&Path>,
+        progress: &Progress,
     ) -> Result<Source, BackupError> {
         let mut source = Source::open(folder)?;
+        let order = folder.join(ORDER_FOLDER);
+        let mut reading = Reading {
+            progress: progress.clone(),
+            ..Reading::default()
+        };
+        if let Some(previous) = previous {
+            reading.skip_shared(&order, &previous.join(ORDER_FOLDER));
+        }
         let opening = std::mem::take(&mut source.faults);
-        source.check_manifest();
+        let manifest = source.check_manifest();
+        let listed_faults = source.faults.len();
         source.faults.extend(opening);
-        source.check_order();
+        source.check_order(&mut reading);
+        if let Some(manifest) = manifest {
+            let is_checked = |path: &Path| path.starts_with(&order) && !reading.skips_file(path);
+            let faults = manifest.faults_among(folder, is_checked, &reading.checksums);
+            // These name the cause of the later ones.
+            let place = listed_faults..listed_faults;
+            source.faults.splice(place, faults.map(Into::into));
+        }
         if source.snapshot.is_some() {
             let mut sealed = source.sealed()?;
-            sealed.on_progress(Box::new(tell));
+            sealed.on_progress(progress.of_state());
             match sealed.verify() {
                 Ok(bytes) => source.state_bytes = bytes,
                 Err(error) => {
@@ -137,12 +163,12 @@ impl Source {
         Ok(())
     }
 
-    fn check_manifest(&mut self) {
-        let manifest = match Manifest::load(&self.folder) {
-            Ok(Some(manifest)) => manifest,
-            Ok(None) => return,
-            Err(error) => return self.faults.push(error.into()),
-        };
+    /// Checks the listed files, except those of the order.
+    fn check_manifest(&mut self) -> Option<Manifest> {
+        let manifest = Manifest::load(&self.folder).unwrap_or_else(|error| {
+            self.faults.push(error.into());
+            None
+        })?;
         self.has_manifest = true;
         if !manifest.lists(TAIL_FILE) && file_system::exists(&self.folder.join(TAIL_FILE)) {
             self.drop_tail();
@@ -152,15 +178,18 @@ impl Source {
             );
         }
         self.had_order |= manifest.lists(ORDER_FOLDER);
-        for fault in manifest.faults(&self.folder) {
+        let order = self.folder.join(ORDER_FOLDER);
+        let is_checked = |path: &Path| !path.starts_with(&order);
+        for fault in manifest.faults_among(&self.folder, is_checked, &Checksums::new()) {
             if fault.path == self.folder.join(MACHINE_FILE) {
                 (self.record, self.has_lost_record) = (None, true);
             }
             self.faults.push(fault.into());
         }
+        Some(manifest)
     }
 
-    fn check_order(&mut self) {
+    fn check_order(&mut self, reading: &mut Reading) {
         let folder = self.folder.join(ORDER_FOLDER);
         if !file_system::exists(&folder) {
             return;
@@ -168,7 +197,7 @@ impl Source {
         // Without its snapshot, nobody knows where the order of a damaged backup should end.
         if self.snapshot.is_some() || self.faults.is_empty() {
             let results = self.snapshot.map(|snapshot| snapshot.results);
-            match backed_up::verify(&folder, &self.epochs(), self.start(), results) {
+            match backed_up::verify(&folder, &self.epochs(), self.start(), results, reading) {
                 Ok(order) => {
                     let gaps = RangeSet::from_iter(order.gaps.iter().cloned());
                     self.held = gaps.gaps(&order.decrees).collect();

@@ -8,6 +8,7 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::execution::usage::ClientUsage;
+use crate::node::observe::appends::{HINDRANCE, hindrance};
 use crate::node::observe::chain_progress::ChainProgress;
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::gateway_links::{UNLINKED, unlinked_gateways};
@@ -33,9 +34,10 @@ type Metric<T> = (
 
 #[rustfmt::skip]
 const OF_NODE: &[Metric<NodeStatus>] = &[
-    (Gauge, "orders", "Whether the cluster accepts writes, in this node's view.", |s| flag(s.orders)),
+    (Gauge, "orders", "Whether a quorum takes part and decides, in this node's view.", |s| flag(s.orders)),
+    (Gauge, "can_append", "Whether appends succeed, in this node's view. They also need disk space, learners that keep up, and a chain that makes blocks.", |s| flag(hindrance(s).is_none())),
     (Gauge, "ready", "Whether the cluster orders and this node participates.", |s| flag(s.why_not_serving().is_none())),
-    (Gauge, "safe_to_stop", "Whether quorum and replication survive without this node.", |s| flag(why_unsafe_to_stop(s, None).is_none())),
+    (Gauge, "safe_to_stop", "Whether quorum, appends and replication survive without this node.", |s| flag(why_unsafe_to_stop(s, None).is_none())),
     (Gauge, "leads", "Whether this node leads.", |s| flag(s.leader == s.node)),
     (Gauge, "leader", "The leader's node number.", |s| Some(s.leader.into())),
     (Gauge, "regency", "Increases with each leader change.", |s| count(s.regency)),
@@ -50,6 +52,7 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Counter, "operations", "Operations that this process has executed.", |s| count(s.operations)),
     (Gauge, "waiting_bundles", "Groups of requests queued at the leader.", |s| Some(s.waiting as f64)),
     (Gauge, "client_links", "Client connections.", |s| Some(s.client_links as f64)),
+    (Gauge, "growing_lag_decrees", "How far this node lags if its lag keeps growing, or 0.", |s| count(GrowingLag::of(s).map_or(0, |lag| lag.decrees))),
     (Gauge, "diverged", "Whether this node's results differ from the cluster's.", |s| flag(s.diverged.is_some())),
     (Gauge, "lacks_state", "Whether the node is new and still fetches the state.", |s| flag(s.lacks_state)),
     (Gauge, "lost_disk", "Whether the node abstains because it has no journal.", |s| flag(s.abstaining.as_deref() == Some("lost disk"))),
@@ -88,9 +91,12 @@ const OF_STORAGE: &[Metric<StorageStatus>] = &[
     (Gauge, "order_writable", "Whether the node can save the order.", |s| flag(!s.is_unsaved)),
     (Counter, "order_repaired_decrees", "Decrees that the repair has fetched.", |s| count(s.repaired)),
     (Counter, "order_repaired_bytes", "Bytes that the repair has fetched.", |s| count(s.repaired_bytes)),
+    (Gauge, "order_repair_seconds", "Estimated time until the repair ends. Absent unless it advances.", |s| count(s.repair_seconds?)),
     (Gauge, "damaged_files", "Corrupt files that await repair.", |s| count(s.damaged_files)),
     (Counter, "scrub_damage_found", "Corrupt files that the scrub has found.", |s| count(s.damage_found)),
     (Counter, "scrub_read_bytes", "Bytes that the scrub has checked.", |s| count(s.scrubbed_bytes)),
+    (Gauge, "scrub_late_seconds", "By how much a pass of the scrub exceeds its period, or 0.", |s| count(s.scrub_late_seconds.unwrap_or(0))),
+    (Gauge, "disk_size_bytes", "The size of the node's disk.", |s| count(s.disk_bytes?)),
     (Gauge, "disk_free_bytes", "The free space of the node's disk.", |s| count(s.free_bytes)),
     (Gauge, "disk_reserve_bytes", "The free space that the journal and the next snapshot need.", |s| count(s.reserve_bytes)),
 ];
@@ -323,7 +329,7 @@ impl Output<'_> {
         left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
         left.retain(|(name, _)| !name.starts_with(STALLED) && !name.starts_with(UNLINKED));
         left.retain(|(name, _)| *name != VoteAhead::COUNTER);
-        left.retain(|(name, _)| *name != GrowingLag::COUNTER);
+        left.retain(|(name, _)| *name != GrowingLag::COUNTER && *name != HINDRANCE);
         left.retain(|(name, _)| !ChainProgress::COUNTERS.contains(&name.as_str()));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));

@@ -6,7 +6,7 @@
 //! | `/metrics` | the status for Prometheus |
 //! | `/healthz` | 200 if the node's loops answer |
 //! | `/readyz` | 200 if the cluster orders and this node does its part; else 503 with the reason |
-//! | `/safe-to-stop` | 200 if the cluster keeps its quorum and its copies without this node; else 503 with the reason |
+//! | `/safe-to-stop` | 200 if the cluster keeps its quorum, its appends and its copies without this node; else 503 with the reason |
 //! | `/status` | the status in JSON |
 //!
 //! The port has its own thread, and asks the control socket as any other program does. Requests
@@ -33,6 +33,7 @@ use prometheus_client::encoding::prometheus_text;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
+use super::appends::status_json;
 use super::control::{self, ControlError};
 use super::overview::Overview;
 use super::safe_to_stop::why_unsafe_to_stop;
@@ -139,7 +140,7 @@ async fn safe_to_stop(node: Node) -> Response {
 }
 
 async fn status(node: Node) -> Response {
-    respond(node, |(status, _)| Json(status).into_response()).await
+    respond(node, |(status, _)| Json(status_json(status))).await
 }
 
 async fn node_overview(node: Node) -> Response {

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | the end of a segment | an epoch or a run ended early | truncates the file, once the journal has dropped it |
 //! | most of the first part | admins shortened the retention, or appends have paused | copies the rest into a new part |
+//! | any expired bytes | their [erasure](crate::node::order::erasure) is due | copies the parts that may hold some |
 //!
 //! All learners do this at about the same time, so no step may leave a decree without a durable
 //! file.
@@ -11,14 +12,17 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::limits::PartLimits;
+use super::segment_copy::keep_only_bodies;
 use crate::disk::file_system::{self, Access};
 use crate::execution::notes::Note;
-use crate::node::order::part::{Part, Place, bodies_path, stored_bytes};
+use crate::node::order::part::{Part, Place, bodies_path, is_segment, stored_bytes};
 use crate::node::order::shelf_reader::ShelfReader;
 use crate::node::order::upkeep::Upkeep;
 use crate::node::setup::epochs::epoch_folder;
+use crate::platform;
 
 /// The most parts whose notes one turn reads.
 const READ_MAX: usize = 8;
@@ -26,6 +30,9 @@ const READ_MAX: usize = 8;
 const UNUSED_BYTES_MIN: u64 = 16 << 10;
 /// A first part with this many unused bytes for each used one is cheap to copy.
 const UNUSED_FACTOR: u64 = 16;
+/// A linked segment has at most an eighth of its length before its part's first body. Earlier decrees
+/// of this size surely lie in other segments.
+const PREFIX_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Default)]
 pub(super) struct Compaction {
@@ -33,6 +40,9 @@ pub(super) struct Compaction {
     trimmed: BTreeSet<u64>,
     /// The floor at which the first part needs no copy.
     settled_floor: u64,
+    /// No part has bytes of a decree below this one.
+    erased_floor: u64,
+    erased_at: Option<Instant>,
 }
 
 impl Compaction {
@@ -58,24 +68,63 @@ impl Compaction {
         }
         if let Some(first) = cut.filter(|_| floor != self.settled_floor)
             && let Some(file_bytes) = own_bytes(upkeep, first)
-            && copy_rest(upkeep, first, file_bytes, limits).is_ok()
+            && copy_if_cheap(upkeep, first, file_bytes, limits).is_ok()
         {
             self.settled_floor = floor;
         }
+        if floor > self.erased_floor.max(1)
+            && upkeep.erasable() > 0
+            && upkeep.erasure.is_due(self.erased_at)
+            && erase_below(upkeep, floor)
+        {
+            self.erased_floor = floor;
+            self.erased_at = Some(platform::now());
+        }
+    }
+}
+
+/// Rewrites one part that may hold bytes of decrees below the floor. Returns true if none is left.
+fn erase_below(upkeep: &Upkeep, floor: u64) -> bool {
+    let shelf = &upkeep.shelf;
+    // Votes for a decree can follow those for a window of later ones.
+    let votes_end = floor + upkeep.order.configuration().limits().window;
+    let mut passed_bytes = 0;
+    let mut next = 0;
+    loop {
+        let first = shelf.lock().parts().range(next..).next().map(|it| *it.0);
+        let is_near = |first: &u64| *first < votes_end || passed_bytes <= PREFIX_BYTES_MAX;
+        let Some(first) = first.filter(is_near) else {
+            return true;
+        };
+        next = first + 1;
+        if first >= floor && !is_segment(&bodies_path(&shelf.folder, first)) {
+            passed_bytes += own_bytes(upkeep, first).unwrap_or(0);
+            continue;
+        }
+        shelf.lock().request_close(first);
+        if !shelf.lock().is_open(first) && own_bytes(upkeep, first).is_some() {
+            // After an error, a later turn tries again.
+            let _ = match first < floor {
+                true => copy_kept(upkeep, first),
+                false => check_room(upkeep, first).and_then(|()| keep_only_bodies(shelf, first)),
+            };
+        }
+        return false;
     }
 }
 
 /// The length of a part's bodies file. None while the journal shares that file.
 fn own_bytes(upkeep: &Upkeep, first: u64) -> Option<u64> {
-    let about = file_system::metadata(&bodies_path(&upkeep.shelf.folder, first)).ok()?;
-    (about.links == 1).then_some(about.bytes)
+    let path = bodies_path(&upkeep.shelf.folder, first);
+    let about = file_system::metadata(&path).ok()?;
+    // Nodes that were restored on one machine share the other kind of file.
+    (about.links == 1 || !is_segment(&path)).then_some(about.bytes)
 }
 
 fn trim(upkeep: &Upkeep, first: u64, file_bytes: u64) -> io::Result<()> {
     let folder = &upkeep.shelf.folder;
-    let is_worthwhile = |used: u64| file_bytes > used + UNUSED_BYTES_MIN.max(used / 16);
-    let known = upkeep.shelf.lock().parts().get(&first).copied().flatten();
-    if !is_worthwhile(known.unwrap_or(0)) {
+    // The end of a recycled segment has bytes of much older decrees, so any unused end goes.
+    if !is_segment(&bodies_path(folder, first)) {
         return Ok(());
     }
     let part = Part::open(folder, first)?;
@@ -87,7 +136,7 @@ fn trim(upkeep: &Upkeep, first: u64, file_bytes: u64) -> io::Result<()> {
             Place::Entry { offset, bytes, .. } => Some(used.max(offset.checked_add(bytes)? as u64)),
             Place::Here(_) => Some(used),
         });
-    if let Some(used) = used.filter(|used| is_complete && is_worthwhile(*used)) {
+    if let Some(used) = used.filter(|used| is_complete && *used < file_bytes) {
         let note = part.decree(first).and_then(|one| Note::parse(one.note));
         sync_removal(upkeep, note.ok_or(io::ErrorKind::InvalidData)?.epoch)?;
         let bodies = file_system::open(&bodies_path(folder, first), Access::Write)?;
@@ -111,24 +160,46 @@ fn sync_removal(upkeep: &Upkeep, epoch: u32) -> io::Result<()> {
         })
 }
 
-/// Copies the decrees from the floor on into a new part. Retention then deletes the old part.
-fn copy_rest(upkeep: &Upkeep, first: u64, file_bytes: u64, limits: PartLimits) -> io::Result<()> {
-    let shelf = &upkeep.shelf;
-    let part = Part::open(&shelf.folder, first)?;
-    let contents = shelf.lock();
-    let held = Vec::from_iter(contents.gaps().gaps(&contents.extent(first)));
-    drop(contents);
-    let [rest] = &held[..] else { return Ok(()) };
-    let stored = rest.clone().map_while(|decree| part.decree(decree));
-    let used: u64 = stored.map(|one| stored_bytes(one.note, one.length)).sum();
+/// Copies the part that the floor cuts, if most of it is unused.
+fn copy_if_cheap(
+    upkeep: &Upkeep,
+    first: u64,
+    file_bytes: u64,
+    limits: PartLimits,
+) -> io::Result<()> {
+    let used = kept_bytes(upkeep, first)?;
     let unused_max = (2 * limits.bytes).min(UNUSED_FACTOR * used);
     if file_bytes <= used + unused_max.max(UNUSED_BYTES_MIN) {
         return Ok(());
     }
-    // The copy frees space in the end, but it must leave most of a nearly full disk to the journal.
-    if upkeep.order.health.figures().free_bytes < 4 * used {
-        return Err(io::ErrorKind::StorageFull.into());
+    copy_kept(upkeep, first)
+}
+
+fn kept_bytes(upkeep: &Upkeep, first: u64) -> io::Result<u64> {
+    let part = Part::open(&upkeep.shelf.folder, first)?;
+    let extent = upkeep.shelf.lock().extent(first);
+    let stored = extent.map_while(|decree| part.decree(decree));
+    Ok(stored.map(|one| stored_bytes(one.note, one.length)).sum())
+}
+
+/// A copy frees space in the end, but it must leave most of a nearly full disk to the journal.
+fn check_room(upkeep: &Upkeep, first: u64) -> io::Result<()> {
+    let needed = 4 * kept_bytes(upkeep, first)?;
+    match upkeep.order.health.figures().free_bytes < needed {
+        true => Err(io::ErrorKind::StorageFull.into()),
+        false => Ok(()),
     }
+}
+
+/// Copies the decrees from the floor on into a new part. Retention then deletes the old part.
+/// A part with a gap waits for its repair.
+fn copy_kept(upkeep: &Upkeep, first: u64) -> io::Result<()> {
+    let shelf = &upkeep.shelf;
+    let contents = shelf.lock();
+    let held = Vec::from_iter(contents.gaps().gaps(&contents.extent(first)));
+    drop(contents);
+    let [rest] = &held[..] else { return Ok(()) };
+    check_room(upkeep, first)?;
     let copy = ShelfReader::new(Arc::clone(shelf)).copy(rest.clone(), shelf, u64::MAX)?;
     if copy.decrees == *rest {
         shelf.take(copy)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::execution::retention::setting::{Retention, RetentionSetting};
+use crate::execution::retention::setting::RetentionSetting;
 use crate::node::setup::tunables::NodeOptions;
 
 /// The maximum size of a part with its own bodies file.
@@ -33,16 +33,16 @@ impl OwnLimits {
         }
     }
 
-    /// The limits that apply in addition to the cluster's `setting`. An agreed retention overrides
-    /// `order_bytes` if that has its default value.
-    pub fn beside(self, setting: Option<RetentionSetting>) -> Option<OwnLimits> {
-        match setting {
-            Some(_) if self.has_default_bytes => self.age.map(|_| OwnLimits {
-                bytes: None,
-                ..self
-            }),
-            _ => Some(self),
+    /// The limits that apply in addition to an agreed retention. That overrides `order_bytes` if the
+    /// option has its default value.
+    pub fn beside_agreed(self) -> Option<OwnLimits> {
+        if !self.has_default_bytes {
+            return Some(self);
         }
+        self.age.map(|_| OwnLimits {
+            bytes: None,
+            ..self
+        })
     }
 
     pub fn of_parts(self, setting: Option<RetentionSetting>) -> PartLimits {
@@ -52,11 +52,9 @@ impl OwnLimits {
                 (age / parts).max(Duration::from_secs(60))
             }),
         };
-        let own = self.beside(setting).map(|own| share(own.bytes, own.age, 4));
-        let agreed = setting.map(|setting| match setting.retention {
-            Retention::Bytes(bytes) => share(Some(bytes), None, 8),
-            other => share(None, other.age(), 8),
-        });
+        let own = setting.map_or(Some(self), |_| self.beside_agreed());
+        let own = own.map(|own| share(own.bytes, own.age, 4));
+        let agreed = setting.map(|it| share(it.retention.bytes(), it.retention.age(), 8));
         let larger = own
             .into_iter()
             .chain(agreed)

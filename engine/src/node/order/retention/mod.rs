@@ -2,13 +2,15 @@
 //! node's own options permit it. A full disk never causes a deletion.
 //!
 //! The decrees after the newest snapshot stay, so that a mirror can begin there. The journal holds
-//! their bodies anyway. The last decree with an expired operation also stays, because the cursor of
+//! their bodies anyway. The last decree with an expired operation usually stays, because the cursor of
 //! an up-to-date consumer points to it. In both cases, followers get no expired operation.
 
 mod by_age;
 mod by_size;
 mod compaction;
 mod limits;
+mod segment_copy;
+mod unmarked;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -21,6 +23,7 @@ use self::by_age::AgeLimit;
 use self::by_size::{SizeFloor, SizeLimit};
 use self::compaction::Compaction;
 pub(super) use self::limits::{OwnLimits, PART_BYTES_MAX, PartLimits};
+use self::unmarked::UnmarkedHistory;
 use super::part::Part;
 use super::shared::KeptOrder;
 use super::shelf::{Expiry, Shelf, Sweep};
@@ -43,6 +46,7 @@ pub(super) struct Retention {
     own: OwnLimits,
     by_size: SizeLimit,
     by_age: AgeLimit,
+    unmarked: UnmarkedHistory,
     /// The decree of the newest snapshot. It is remembered because a new epoch has no snapshot yet.
     snapshot: u64,
     /// What has raised the floor last, for the log.
@@ -59,6 +63,7 @@ struct Wanted {
     floor: u64,
     /// As in [`Expiry`].
     expired: u64,
+    wanted_from: u64,
     owed_from: u64,
     reason: String,
 }
@@ -70,6 +75,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
             upkeep.sleep(Duration::ZERO).await;
         }
         lock(retention).end_turn(&upkeep.shelf);
+        upkeep.erasure.follow_setting(&upkeep.order);
         compaction.turn(upkeep, lock(retention).part_limits());
         upkeep.sleep(EVERY).await;
     }
@@ -92,6 +98,7 @@ impl Retention {
             own: OwnLimits::of(options),
             by_size: SizeLimit::default(),
             by_age: AgeLimit::new(order),
+            unmarked: UnmarkedHistory::new(order),
             snapshot: 0,
             reason: "the retention before this start".to_owned(),
             awaits_snapshot: false,
@@ -107,12 +114,14 @@ impl Retention {
     /// until the parts are measured.
     pub fn apply(&mut self, upkeep: &Upkeep) -> Option<bool> {
         let shelf = &*upkeep.shelf;
-        if !self.knows_setting(shelf) {
+        let expired_elsewhere = upkeep.expired_elsewhere();
+        let knows_setting = self.knows_setting(shelf);
+        if !knows_setting && expired_elsewhere == 0 {
             return Some(false);
         }
-        let wanted = self.wanted(upkeep)?;
+        let wanted = self.wanted(upkeep, expired_elsewhere)?;
         let before = shelf.lock().floor();
-        let has_room = wanted.floor < before;
+        let has_room = knows_setting && wanted.floor < before;
         self.awaits_snapshot = false;
         if wanted.floor > before {
             let floor = wanted.floor.min(self.needed_from());
@@ -123,8 +132,10 @@ impl Retention {
             lower_floor_within_part(shelf, wanted.floor);
         }
         self.follow_peers(upkeep, has_room.then_some(wanted.floor));
+        self.order.recent.lock().expired = wanted.expired;
         shelf.set_expiry(Expiry {
             expired: wanted.expired,
+            wanted_from: wanted.wanted_from,
             owed_from: wanted.owed_from,
             has_room: has_room && self.order.is_promised(before - 1),
         });
@@ -146,23 +157,37 @@ impl Retention {
             || !Rule::AgreedRetention.holds_in(now.version())
     }
 
-    fn wanted(&mut self, upkeep: &Upkeep) -> Option<Wanted> {
-        let state = self.order.recent.retention().state();
-        let Some(setting) = state.setting else {
+    fn wanted(&mut self, upkeep: &Upkeep, expired_elsewhere: u64) -> Option<Wanted> {
+        let table = self.order.recent.retention();
+        let state = table.state();
+        let own_floor = state.expired + u64::from(table.erases_last_expired());
+        let unmarked = table.unmarked_share();
+        drop(table);
+        if state.setting.is_none() && expired_elsewhere == 0 {
             return self.wanted_by_options(upkeep, self.own);
-        };
+        }
+        let unmarked = unmarked.map_or(0, |share| self.unmarked.expired(&upkeep.shelf, share));
+        let expired = state.expired.max(expired_elsewhere).max(unmarked);
+        let floor = expired.max(own_floor);
         let mut wanted = Wanted {
-            floor: state.expired,
-            expired: state.expired,
-            owed_from: state.expired,
-            reason: format!("the cluster's retention of {}", setting.retention),
+            floor,
+            expired,
+            wanted_from: floor,
+            owed_from: floor,
+            reason: match state.setting.filter(|_| state.expired >= expired_elsewhere) {
+                Some(setting) => format!("the cluster's retention of {}", setting.retention),
+                None => "the cluster's retention".to_owned(),
+            },
         };
-        if let Some(own) = self.own.beside(Some(setting)) {
+        if let Some(own) = self.own.beside_agreed() {
             let own = self.wanted_by_options(upkeep, own)?;
             wanted.floor = wanted.floor.min(own.floor);
             wanted.expired = wanted
                 .expired
                 .min(own.expired.max(own.floor.saturating_sub(1)));
+            if wanted.floor < floor {
+                wanted.wanted_from = wanted.expired;
+            }
             wanted.reason = format!("{} and {}", wanted.reason, own.reason);
         }
         Some(wanted)
@@ -187,6 +212,7 @@ impl Retention {
         Some(Wanted {
             floor: by_size.floor.max(by_age),
             expired: self.by_age.expired,
+            wanted_from: self.by_age.expired,
             owed_from: by_size.common.max(by_age),
             reason: match own.age.filter(|_| by_age > by_size.floor) {
                 Some(age) => format!("this node's order_age_s = {}", age.as_secs()),

@@ -26,7 +26,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         return;
     };
     let health = &upkeep.order.health;
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "backup");
     let folder = upkeep.scrub.folder.join(BACKUP_FOLDER);
     let mut has_failed = false;
     loop {

@@ -8,7 +8,7 @@ use crate::node::setup::epochs::BIRTH_FILE;
 
 pub(super) async fn run(upkeep: &Upkeep) {
     let health = &upkeep.order.health;
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "births");
     loop {
         let births = lock(&upkeep.order.births).clone();
         for (path, bytes) in &births {

@@ -18,7 +18,7 @@ const ADVICE: [(&str, &str); 2] = [
 
 pub(super) async fn run(upkeep: &Upkeep) {
     let health = &upkeep.order.health;
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "blocks");
     let mut has_failed = [false; ADVICE.len()];
     loop {
         for (place, (name, advice)) in ADVICE.into_iter().enumerate() {

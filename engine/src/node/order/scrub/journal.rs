@@ -22,7 +22,7 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// Scrubs the journal of the present epoch.
 pub(super) async fn run(upkeep: &Upkeep) {
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "journal");
     let mut scrub = JournalScrub::default();
     let rechecks = &upkeep.order.health.journal_rechecks;
     loop {

@@ -27,6 +27,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join4};
+use tracing::warn;
 
 pub(super) use self::order::{order, survey, suspects};
 use super::shared::EpochFiles;
@@ -65,6 +66,13 @@ async fn count(upkeep: &Upkeep) {
         }
         health.figures().scrubbed_bytes = budget.read_bytes.load(Ordering::Relaxed);
         health.figures().damage_found += budget.uncounted_repairs.swap(0, Ordering::Relaxed);
+        let late = budget.lateness().map(|time| time.as_secs());
+        let before = std::mem::replace(&mut health.figures().scrub_late_seconds, late);
+        if let (None, Some(seconds)) = (before, late) {
+            warn!(
+                "the scrub is late: a pass takes {seconds} s longer than its period; raise scrub_bytes_per_s or scrub_period_s"
+            );
+        }
         if upkeep.scrub.failing_jobs.load(Ordering::Relaxed) == 0 {
             upkeep.order.watchdog.feed(Work::Scrub, platform::now());
         }

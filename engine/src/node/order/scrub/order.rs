@@ -16,7 +16,8 @@ use crate::disk::aside::{is_damage, is_rot};
 use crate::disk::file_system::{self, Access, Source};
 use crate::disk::lock;
 use crate::disk::scrub_budget::SHORT_PERIOD;
-use crate::node::order::part::{Part, bodies_path, notes_path};
+use crate::node::order::part::{Part, bodies_path, is_segment, notes_path};
+use crate::node::order::part_writer::paths;
 use crate::node::order::retention::PART_BYTES_MAX;
 use crate::node::order::shelf::{HOLDINGS_FILE, Shelf};
 use crate::node::order::shelf_reader::ShelfReader;
@@ -26,15 +27,23 @@ use crate::types::Digest;
 
 /// How often a pass records its position, so that it can resume after a restart.
 const SAVE_PROGRESS_EVERY: Duration = Duration::from_secs(60);
+const MEASURED_AT_ONCE: usize = 256;
 const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
     let shelf = &upkeep.shelf;
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "order");
     let mut next = shelf.scrubbed.load(Ordering::Relaxed);
     let mut saved_at = platform::now();
     let mut chain = Chain::default();
+    let mut measured_parts = 0;
     loop {
+        // A pass over a growing order may never end, so the last pass cannot tell its size.
+        let parts = shelf.lock().parts().len();
+        if parts.abs_diff(measured_parts) > measured_parts / 8 {
+            measured_parts = parts;
+            pace.expected.bytes = file_bytes(upkeep).await;
+        }
         let first = shelf.lock().parts().range(next..).next().map(|it| *it.0);
         next = first.map_or(0, |first| first + 1);
         match first {
@@ -47,6 +56,7 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
                 pace.rest(|| upkeep.order.health.has_damage_in(&shelf.folder))
                     .await;
                 saved_at = platform::now();
+                measured_parts = 0;
             }
         }
         if platform::since(saved_at) >= SAVE_PROGRESS_EVERY {
@@ -54,6 +64,21 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
             saved_at = platform::now();
         }
     }
+}
+
+/// The length of all parts that the keeper has ended.
+async fn file_bytes(upkeep: &Upkeep) -> u64 {
+    let shelf = &upkeep.shelf;
+    let mut firsts = Vec::from_iter(shelf.lock().parts().keys().copied());
+    firsts.pop();
+    let mut bytes = 0;
+    for some in firsts.chunks(MEASURED_AT_ONCE) {
+        let files = some.iter().flat_map(|first| paths(&shelf.folder, *first));
+        let lengths = files.filter_map(|path| Some(file_system::metadata(&path).ok()?.bytes));
+        bytes += lengths.sum::<u64>();
+        upkeep.sleep(Duration::ZERO).await;
+    }
+    bytes
 }
 
 fn check_holdings(upkeep: &Upkeep) {
@@ -190,7 +215,8 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
         None => "a record has the wrong checksum".to_owned(),
     };
     upkeep.order.health.on_damage(&path, what);
-    if file_system::metadata(&bodies_path(&shelf.folder, first)).is_ok_and(|it| it.links > 1) {
+    let bodies = bodies_path(&shelf.folder, first);
+    if file_system::metadata(&bodies).is_ok_and(|it| it.links > 1) && is_segment(&bodies) {
         let rechecks = &upkeep.order.health.journal_rechecks;
         rechecks.fetch_add(1, Ordering::Relaxed);
     }
@@ -264,7 +290,10 @@ async fn read(
 fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) -> io::Result<()> {
     let mut corrupt = Vec::from_iter(checked.intact.gaps(&extent));
     if let Some(damage) = checked.damaged_from {
-        let from = damage.decree;
+        // Nodes that were restored on one machine share their files, so none may truncate one.
+        let notes = file_system::metadata(&notes_path(&shelf.folder, first));
+        let is_shared = notes.is_ok_and(|it| it.links > 1);
+        let from = if is_shared { first } else { damage.decree };
         let mut reader = ShelfReader::new(Arc::clone(shelf));
         // A new part hides the rest of the old part, so copy the last run first.
         for run in checked.intact.iter().rev().filter(|run| run.end > from) {

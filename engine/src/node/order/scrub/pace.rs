@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use crate::disk::file_system::{self, Access};
-use crate::disk::scrub_budget::SHORT_PERIOD;
+use crate::disk::scrub_budget::{Pass, SHORT_PERIOD};
 use crate::node::order::upkeep::Upkeep;
 use crate::platform;
 
@@ -19,6 +19,10 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Pace<'a> {
     pub upkeep: &'a Upkeep,
+    /// Names the job in the budget.
+    job: &'static str,
+    /// What the present pass is expected to need. The last pass tells that, or the job.
+    pub expected: Pass,
     bytes_since_pause: usize,
     bytes_in_pass: u64,
     pass_began: Instant,
@@ -31,10 +35,12 @@ pub(super) struct Pace<'a> {
     is_failing: bool,
 }
 
-impl Pace<'_> {
-    pub fn new(upkeep: &Upkeep) -> Pace<'_> {
+impl<'a> Pace<'a> {
+    pub fn new(upkeep: &'a Upkeep, job: &'static str) -> Pace<'a> {
         Pace {
             upkeep,
+            job,
+            expected: Pass::default(),
             bytes_since_pause: 0,
             bytes_in_pass: 0,
             pass_began: platform::now(),
@@ -46,10 +52,10 @@ impl Pace<'_> {
     }
 
     /// Ignores the rate, because a reader waits for the repair.
-    pub fn unthrottled(upkeep: &Upkeep) -> Pace<'_> {
+    pub fn unthrottled(upkeep: &'a Upkeep) -> Pace<'a> {
         Pace {
             is_unthrottled: true,
-            ..Pace::new(upkeep)
+            ..Pace::new(upkeep, "suspects")
         }
     }
 
@@ -70,7 +76,22 @@ impl Pace<'_> {
         self.bytes_since_pause += bytes;
         self.bytes_in_pass += bytes as u64;
         if self.bytes_since_pause >= STEP_BYTES {
+            if !self.is_unthrottled {
+                let so_far = self.pass_so_far();
+                let pass = Pass {
+                    bytes: so_far.bytes.max(self.expected.bytes),
+                    time: so_far.time.max(self.expected.time),
+                };
+                self.upkeep.scrub.budget.on_pass(self.job, pass);
+            }
             self.pause(Duration::ZERO).await;
+        }
+    }
+
+    fn pass_so_far(&self) -> Pass {
+        Pass {
+            bytes: self.bytes_in_pass,
+            time: platform::since(self.pass_began),
         }
     }
 
@@ -98,6 +119,8 @@ impl Pace<'_> {
                 .fetch_sub(1, Ordering::Relaxed);
         }
         let is_urgent = || has_skipped || is_urgent();
+        self.expected = self.pass_so_far();
+        self.upkeep.scrub.budget.on_pass(self.job, self.expected);
         let bytes = std::mem::take(&mut self.bytes_in_pass);
         let due = self.pass_began + self.upkeep.scrub.budget.period(bytes);
         let least = if is_urgent() {

@@ -73,7 +73,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         })
     };
     let mut files = Vec::from_iter(paths.into_iter().filter_map(guard));
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "settings");
     loop {
         let stamps = Vec::from_iter(files.iter().map(|file| stamp_of(&file.path)));
         if files

@@ -40,7 +40,7 @@ struct SnapshotScrub<'a, 'b> {
 
 /// Scrubs the snapshots of the present epoch.
 pub(super) async fn run(upkeep: &Upkeep) {
-    let mut pace = Pace::new(upkeep);
+    let mut pace = Pace::new(upkeep, "snapshots");
     loop {
         let mut has_failed = false;
         if let Some(files) = upkeep.order.files()

@@ -62,6 +62,7 @@ fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     let weight = Weight {
         counted: 100,
         wasted: 0,
+        operations_end: None,
     };
     for decree in (1..=30).map(Decree) {
         let mut table = order.recent.retention();

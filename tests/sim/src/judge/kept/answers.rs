@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{CommitAnswer, ConsumerName, Ledger, Limit, Listed, Report, Request};
+use super::{CommitAnswer, ConsumerName, Ledger, Listed, Report, Request};
 use crate::judge::{Breach, Guarantee, Place};
 
 #[derive(Debug, Default)]
@@ -42,12 +42,13 @@ impl Ledger {
                 is_signed,
                 is_done,
             } => {
-                let keeps_nothing =
-                    [Limit::Bytes(0), Limit::Age(Duration::ZERO)].contains(&setting.retention);
+                let keeps_nothing = setting.retention.bytes() == Some(0)
+                    || setting.retention.age() == Some(Duration::ZERO);
                 let is_valid = *is_signed && *number == self.changes + 1 && !keeps_nothing;
                 if is_valid {
                     (self.setting, self.changes) = (Some(*setting), *number);
-                    self.agreed_in.get_or_insert(self.newest() + 1);
+                    self.changed_in = self.newest() + 1;
+                    self.agreed_in.get_or_insert(self.changed_in);
                 }
                 is_valid == *is_done
             }
@@ -138,6 +139,7 @@ impl Ledger {
     /// An answer promises all after a cursor in this decree. Returns false if some of that is gone.
     fn keeps(&mut self, decree: u64) -> bool {
         self.expired_max = self.expired_max.min(decree);
+        self.erased_max = self.erased_max.min(decree);
         self.expired_min <= self.expired_max
     }
 }

@@ -25,6 +25,23 @@ pub(crate) enum Limit {
     Forever,
     Age(Duration),
     Bytes(u64),
+    Both(Duration, u64),
+}
+
+impl Limit {
+    fn age(self) -> Option<Duration> {
+        match self {
+            Limit::Age(age) | Limit::Both(age, _) => Some(age),
+            Limit::Forever | Limit::Bytes(_) => None,
+        }
+    }
+
+    fn bytes(self) -> Option<u64> {
+        match self {
+            Limit::Bytes(bytes) | Limit::Both(_, bytes) => Some(bytes),
+            Limit::Forever | Limit::Age(_) => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +93,11 @@ pub(crate) struct Ledger {
     expired_min: u64,
     /// No operation of a later decree may have expired.
     expired_max: u64,
+    /// The decree of the last change of the setting.
+    changed_in: u64,
+    /// This decree may be gone although it is the last expired one: admins have changed the retention
+    /// since it was ordered, and no consumer stood in it.
+    erased_max: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,6 +138,11 @@ impl Ledger {
         let beyond = self.beyond_retention();
         let expired = self.slowest_holder(beyond).unwrap_or(beyond);
         self.expired_max = self.expired_max.max(expired);
+        let last = self.expired_max;
+        let is_within = |one: &Consumer| one.place.decree == last && one.place.index < 1 << 31;
+        if !self.consumers.values().any(is_within) {
+            self.erased_max = self.erased_max.max(last.min(self.changed_in));
+        }
         Ok(())
     }
 
@@ -133,11 +160,18 @@ impl Ledger {
             limits,
             ..
         } = deletion;
-        let (kept_from, rule) = if self.is_agreed_at(deletion.executed) {
-            self.expired_min = self.expired_min.max(newest + 1);
-            (self.kept_from(limits), format!("{:?}", self.setting))
-        } else {
-            (self.kept_by_options_from(limits), format!("{limits:?}"))
+        // A learner that has not executed the setting may have heard of its effect from the others.
+        let by_options =
+            (!self.is_agreed_at(deletion.executed)).then(|| self.kept_by_options_from(limits));
+        let (kept_from, rule) = match by_options {
+            Some(kept_from) if newest < kept_from || self.setting.is_none() => {
+                (kept_from, format!("{limits:?}"))
+            }
+            _ => {
+                let expired = newest + u64::from(newest > self.changed_in);
+                self.expired_min = self.expired_min.max(expired);
+                (self.kept_from(limits), format!("{:?}", self.setting))
+            }
         };
         if newest < kept_from {
             return Ok(());
@@ -152,7 +186,7 @@ impl Ledger {
     /// still gets the rest of it.
     pub fn kept_from(&self, limits: OwnLimits) -> u64 {
         match self.setting {
-            Some(_) => self.expired_max.max(1),
+            Some(_) => self.expired_max.max(self.erased_max + 1),
             None => self.kept_by_options_from(limits),
         }
     }
@@ -186,11 +220,11 @@ impl Ledger {
     /// The newest decree that can expire and that the retention no longer covers, or 0.
     fn beyond_retention(&self) -> u64 {
         let newest = self.newest();
-        let beyond = match self.setting.map(|setting| setting.retention) {
-            None | Some(Limit::Forever) => 0,
-            Some(Limit::Age(age)) => self.beyond_age(age, self.row(newest).time_ns),
-            Some(Limit::Bytes(bytes)) => self.beyond_size(bytes, newest),
-        };
+        let limit = self.setting.map_or(Limit::Forever, |it| it.retention);
+        let now_ns = self.row(newest).time_ns;
+        let by_age = limit.age().map(|age| self.beyond_age(age, now_ns));
+        let by_size = limit.bytes().map(|bytes| self.beyond_size(bytes, newest));
+        let beyond = by_age.max(by_size).unwrap_or(0);
         self.row(beyond).last_expiring
     }
 

@@ -49,15 +49,15 @@ impl Outside {
         let uptime = before + Some(step).filter(|it| *it <= STEP_MAX).unwrap_or_default();
         self.uptimes.push(uptime);
         // The manual states two roundings of about a sixteenth each. This permits twice their sum.
-        let beyond = match ledger.setting.map(|setting| setting.retention) {
-            None | Some(Limit::Forever) => 0,
-            Some(Limit::Bytes(bytes)) => ledger.beyond_size(bytes + bytes / 4 + 1, newest),
-            Some(Limit::Age(age)) => {
-                let age = age + age / 4 + Duration::from_nanos(1);
-                let by_uptime = self.uptimes.partition_point(|then| *then + age <= uptime);
-                ledger.beyond_age(age, now_ns).min(by_uptime as u64)
-            }
-        };
+        let limit = ledger.setting.map_or(Limit::Forever, |it| it.retention);
+        let by_size =
+            (limit.bytes()).map(|bytes| ledger.beyond_size(bytes + bytes / 4 + 1, newest));
+        let by_age = limit.age().map(|age| {
+            let age = age + age / 4 + Duration::from_nanos(1);
+            let by_uptime = self.uptimes.partition_point(|then| *then + age <= uptime);
+            ledger.beyond_age(age, now_ns).min(by_uptime as u64)
+        });
+        let beyond = by_size.max(by_age).unwrap_or(0);
         self.at_least = self.at_least.max(ledger.row(beyond).last_counted);
         self.at_most = self.at_most.max(ledger.beyond_retention());
     }

@@ -211,13 +211,13 @@ impl Today<'_, '_> {
         let event = |today: &mut Self| {
             today.world.replace_node(old);
             today.await_that("the new node has the state", |world| !world.changes())?;
-            // The next event would count the bytes of the repair as its own. Its duration is not judged.
+            // The next event would count the bytes of the repair as its own.
             let is_repaired = |world: &World<'_>| {
                 let mut learners = world.live_learners().iter();
                 learners.all(|node| world.storage(node).lacking == 0)
                     && world.unrepaired().is_none()
             };
-            today.pass_until(WAIT_MAX, is_repaired).map(drop)
+            today.await_that("the new node has repaired the order", is_repaired)
         };
         self.with_any_leader("replacement changed the leader", event)
     }
@@ -248,7 +248,8 @@ impl Today<'_, '_> {
                 Space::Exhausted => "all disks exhausted",
                 _ => "all disks short",
             });
-            today.pass(SECOND * 2)?;
+            today.pass(SECOND)?;
+            today.judge_health()?;
             for node in nodes.iter() {
                 today.world.nodes[node].computer.disk.remove_filling();
             }

@@ -11,6 +11,7 @@
 
 mod events;
 mod fairness;
+mod health;
 mod load;
 mod slow_consumer;
 
@@ -73,6 +74,7 @@ impl World<'_> {
         for event in today.plan.events.clone() {
             today.run_event(event)?;
         }
+        today.judge_health()?;
         today.end()
     }
 

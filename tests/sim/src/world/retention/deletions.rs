@@ -44,6 +44,7 @@ impl World<'_> {
                 None => "deletion by node options",
                 Some(Limit::Bytes(_)) => "deletion by an agreed size",
                 Some(Limit::Age(_)) => "deletion by an agreed age",
+                Some(Limit::Both(..)) => "deletion by an agreed age and size",
                 Some(Limit::Forever) => "deletion by an earlier setting",
             });
         self.reached

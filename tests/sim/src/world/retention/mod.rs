@@ -38,6 +38,8 @@ pub(super) struct Retaining {
     pub ledger: Ledger,
     quotas: Quotas,
     random: Random,
+    /// Draws the settings that only this version has.
+    of_version_5: Random,
     /// Whether the admin sets a retention, once the cluster has protocol version 4.
     is_agreed: bool,
     has_consumers: bool,
@@ -66,6 +68,7 @@ impl Retaining {
             ledger: Ledger::default(),
             quotas: Quotas::new(seed),
             random: Random::fork(seed, "agreed retention"),
+            of_version_5: Random::fork(seed, "settings of version 5"),
             is_agreed: false,
             has_consumers: false,
             hostile: None,

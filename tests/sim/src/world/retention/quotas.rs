@@ -61,13 +61,19 @@ impl World<'_> {
         }
         self.trace
             .line(|| format!("the admin sets the quota of c{place} to {bytes:?}"));
-        let change = ClusterChange {
+        let mut change = ClusterChange {
             number: self.next_change_number(),
             edits: vec![Edit::SetQuota {
                 client: client.0,
                 bytes,
             }],
         };
+        if self.retaining.is_agreed && self.retaining.of_version_5.chance(300) {
+            let rates = [None, Some(100_000), Some(1_000_000)];
+            let bytes_per_s = *self.retaining.of_version_5.pick(&rates);
+            change.edits.push(Edit::SetRepairRate { bytes_per_s });
+            self.reached.note("repair rate set");
+        }
         let scope = self.configuration.shared_scope();
         let signature = AdminSignature::new(change.clone(), &scope, &client_identity(0));
         let signatures = vec![signature];

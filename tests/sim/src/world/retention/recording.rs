@@ -232,6 +232,7 @@ fn setting_of(setting: RetentionSetting) -> Setting {
             Retention::Forever => Limit::Forever,
             Retention::Seconds(seconds) => Limit::Age(Duration::from_secs(seconds)),
             Retention::Bytes(bytes) => Limit::Bytes(bytes),
+            Retention::Both { seconds, bytes } => Limit::Both(Duration::from_secs(seconds), bytes),
         },
         consumer_hold: setting.consumer_hold,
     }

@@ -148,6 +148,16 @@ impl World<'_> {
             _ => Retention::Bytes(*random.pick(&[0, 1, 2000, 4000, 8000, 16_000, 64_000])),
         };
         let consumer_hold = *random.pick(&[0, 2000, 8000, 32_000, 4 << 30]);
+        let later = &mut self.retaining.of_version_5;
+        let retention = match retention {
+            Retention::Bytes(bytes)
+                if Rule::AgeAndSize.holds_in(self.configuration.version()) && later.chance(400) =>
+            {
+                let seconds = *later.pick(&[1, 2, 86_400]);
+                Retention::Both { seconds, bytes }
+            }
+            other => other,
+        };
         self.sign_retention(retention, consumer_hold)
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use twostep_engine::__private::salvage::{Choices, Dispute, Salvage, Source};
+use twostep_engine::__private::salvage::{Choices, Dispute, Progress, Salvage, Source};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest, NodeId, Value};
@@ -117,7 +117,11 @@ impl World<'_> {
             let answered = self.answered;
             return Err(format!("it ends at decree {end}, but clients know of {answered}").into());
         }
-        salvage.write(folder, &salvage.heritage(PROTOCOL_VERSION), drop)?;
+        salvage.write(
+            folder,
+            &salvage.heritage(PROTOCOL_VERSION),
+            &Progress::default(),
+        )?;
         for (entry, _) in read_tail(folder)? {
             let Entry::Decided { decree, value } = entry else {
                 continue;
@@ -135,7 +139,9 @@ impl World<'_> {
 
 /// The error is what makes `twostep restore` stop.
 fn settle(backups: &[PathBuf]) -> Result<Salvage, String> {
-    let sources = backups.iter().map(|backup| Source::check(backup, drop));
+    let sources = backups
+        .iter()
+        .map(|backup| Source::check(backup, &Progress::default()));
     let sources = sources.collect::<Result<_, _>>();
     let sources = sources.map_err(|why| why.to_string())?;
     let salvage = Salvage::settle(sources, &Choices::default()).map_err(|why| why.to_string())?;
@@ -159,7 +165,7 @@ fn settle(backups: &[PathBuf]) -> Result<Salvage, String> {
 fn is_trusted_silently(backups: &[PathBuf], true_end: u64) -> bool {
     let sources = backups
         .iter()
-        .flat_map(|backup| Source::check(backup, drop));
+        .flat_map(|backup| Source::check(backup, &Progress::default()));
     let choices = Choices {
         trusts_votes: true,
         ..Choices::default()
