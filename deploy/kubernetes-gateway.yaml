@@ -34,6 +34,15 @@ spec:
       enableServiceLinks: false
       # The pause below, and four times the gateway's --timeout.
       terminationGracePeriodSeconds: 50
+      # Two gateways on one machine fail together. A small cluster may still place them so.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app: twostep-gateway}
       securityContext:
         runAsNonRoot: true
         fsGroup: 27100

@@ -5,6 +5,7 @@ import http.client
 import json
 import signal
 import ssl
+import time
 import unittest
 
 from proxy import start_nginx
@@ -38,6 +39,40 @@ class FrozenGateways(unittest.TestCase):
         connection.request(method, path, body, headers)
         return connection
 
+    def append_for(self, seconds):
+        """The statuses of appends one after the other."""
+        until, statuses = time.monotonic() + seconds, []
+        while time.monotonic() < until:
+            connection = self.send("POST", "/order", "tea")
+            statuses.append(connection.getresponse().status)
+            connection.close()
+        return set(statuses)
+
+    def test_no_append_goes_to_a_frozen_gateway(self):
+        self.cluster.processes[str(self.ports[0])].send_signal(signal.SIGSTOP)
+        self.assertEqual(self.append_for(12), {200})
+
+    def test_no_append_fails_while_the_gateways_restart_in_turn(self):
+        for port in self.ports:
+            self.cluster.terminate(str(port))
+            self.assertEqual(self.append_for(1), {200})
+            self.cluster.start(str(port), f"twostep gateway --cluster ../client-0 --http 127.0.0.1:{port}")
+            self.wait_ready()
+        self.assertEqual(self.append_for(1), {200})
+
+    def test_history_stays_readable_without_a_quorum_and_appends_return_with_it(self):
+        self.append_for(0.2)
+        self.cluster.stop("node-2")
+        self.cluster.stop("node-3")
+        eventually("no gateway is ready", lambda: all(get(port, "/readyz")[0] == 503 for port in self.ports))
+        for _ in range(4):
+            self.assertIn(b"dGVh", self.send("GET", "/order?from=oldest").getresponse().readline())
+        failed = json.load(self.send("POST", "/order", "tea").getresponse())
+        self.assertEqual(failed["reason"], "no_quorum")
+        self.cluster.start_nodes([2, 3])
+        self.wait_ready()
+        self.assertEqual(self.append_for(1), {200})
+
     def test_only_a_silent_stream_keeps_waiting_and_no_append_is_repeated(self):
         generation = json.load(self.send("POST", "/order/producers/p").getresponse())["generation"]
         silent = self.send("GET", "/order?from=oldest").getresponse()
@@ -61,7 +96,8 @@ class FrozenGateways(unittest.TestCase):
         self.assertEqual(events.getresponse().read(), b"retry: 1000\n")
         self.assertRaises(http.client.IncompleteRead, with_progress.read)
         # nginx logs each try. The two further ones are `events` and `with_progress`.
-        self.assertEqual(self.cluster.log("nginx").count("upstream timed out"), len(requests) + 2)
+        tries = [line for line in self.cluster.log("nginx").splitlines() if "upstream timed out" in line and "subrequest" not in line]
+        self.assertEqual(len(tries), len(requests) + 2)
 
         self.signal_gateways(signal.SIGCONT)
         self.wait_ready()
