@@ -1,4 +1,5 @@
-# Alerts for Prometheus. They expect the operations ports of one cluster in the job `twostep`.
+# Alerts for Prometheus. They expect the operations ports of one cluster in the job `twostep`,
+# and its gateways in the job `twostep-gateway`.
 groups:
   - name: twostep
     rules:
@@ -9,6 +10,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down, stuck, or has stayed unready."
           runbook: docs/runbook.md#node-down
+      - alert: TwostepRestarting
+        expr: resets(twostep_uptime_seconds[15m]) > 2 or resets(twostep_gateway_cpu_seconds_total[15m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes."
+          runbook: docs/runbook.md#process-keeps-restarting
+      - alert: TwostepCannotAppend
+        # Other alerts name most causes, and sooner. This one covers them all.
+        expr: sum by (job) (twostep_can_append == bool 0) > quantile by (job) (0.5, twostep_tolerated_faults)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster cannot append."
+          runbook: docs/runbook.md#appends-fail
       - alert: TwostepNoQuorum
         # It takes f+1 nodes to say that the cluster orders, because f may lie.
         expr: >-
@@ -25,6 +40,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, almost full, or failing."
+          runbook: docs/runbook.md#disk-full
+      - alert: TwostepDiskNearlyFull
+        # The forecast below cannot foresee a burst.
+        expr: >-
+          twostep_disk_free_bytes < 0.1 * twostep_disk_size_bytes
+          or twostep_disk_free_bytes > 0 < twostep_disk_reserve_bytes + 256 * 1024 * 1024
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free."
           runbook: docs/runbook.md#disk-full
       - alert: TwostepDiskFilling
         # The forecast follows the lows of the free space, so a steady retention predicts nothing.
@@ -117,6 +142,37 @@ groups:
         annotations:
           summary: "The leader {{ $labels.instance }} has a full queue, so clients must retry."
           runbook: docs/runbook.md#overload
+      - alert: TwostepNodeFallsBehind
+        expr: twostep_growing_lag_decrees > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lag of {{ $labels.instance }} keeps growing."
+          runbook: docs/runbook.md#node-falls-behind
+      - alert: TwostepSlowDisk
+        expr: avg_over_time(twostep_journal_slow[5m]) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The journal of {{ $labels.instance }} syncs slowly."
+          runbook: docs/runbook.md#overload
+      - alert: TwostepLeaderChanges
+        # A rolling restart of four nodes changes the leader up to four times.
+        expr: quantile by (job) (0.5, changes(twostep_leader[15m])) > 8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader has changed {{ $value }} times in 15 minutes."
+          runbook: docs/runbook.md#leader-keeps-changing
+      - alert: TwostepConsumerLagGrowing
+        expr: >-
+          quantile by (job, consumer) (0.5, twostep_consumer_lag_seconds) > 300
+          and quantile by (job, consumer) (0.5, delta(twostep_consumer_lag_seconds[10m])) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer {{ $labels.consumer }} lags by {{ $value | humanizeDuration }}, and its lag grows."
+          runbook: docs/runbook.md#consumer-behind
       - alert: TwostepConsumerBehind
         # The median, because a node may lag or lie.
         expr: quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
@@ -165,6 +221,33 @@ groups:
         annotations:
           summary: "Work on `{{ $labels.work }}` has stalled at {{ $labels.instance }}."
           runbook: docs/runbook.md#upkeep-stalled
+      - alert: TwostepScrubLate
+        expr: twostep_scrub_late_seconds > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A pass of the scrub at {{ $labels.instance }} takes {{ $value | humanizeDuration }} longer than its period."
+          runbook: docs/runbook.md#scrub-late
+      - alert: TwostepGatewayDown
+        # The last line covers targets that have all left the service discovery.
+        expr: >-
+          up{job="twostep-gateway"} == 0
+          or twostep_gateway_ready == 0
+          or (count by (job) (last_over_time(twostep_gateway_ready[1h])) unless count by (job) (up))
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A gateway is gone, or the cluster does not answer it. {{ $labels.instance }}"
+          runbook: docs/runbook.md#gateway-down
+      - alert: TwostepGatewayErrors
+        expr: >-
+          sum by (job, instance) (rate(twostep_gateway_requests_total{route=~".*append|.*batch", status=~"503|504"}[5m]))
+          > 0.1 * sum by (job, instance) (rate(twostep_gateway_requests_total{route=~".*append|.*batch"}[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than a tenth of the appends at {{ $labels.instance }} fail."
+          runbook: docs/runbook.md#appends-fail
       - alert: TwostepGatewayLacksLink
         # The nodes also speak for gateways that nobody scrapes. Their median counts, because one may lie.
         expr: twostep_gateway_missing_links > 0 or quantile by (job, peer) (0.5, twostep_peer_unlinked_gateways) > 0

@@ -105,7 +105,7 @@ class Operations(unittest.TestCase):
             self.check(f"systemd-analyze security --offline=true --threshold=20 {unit}")
         self.check(f"systemd-sysusers --dry-run {deploy}/sysusers.conf")
         self.check(f"promtool check rules {deploy}/alerts.yml")
-        self.check(f"promtool test rules {HERE}/alerts_of_space.yml {HERE}/alerts_of_stalls.yml")
+        self.check(f"promtool test rules {HERE}/alerts_of_space.yml {HERE}/alerts_of_stalls.yml {HERE}/alerts_of_trouble.yml")
         self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml {deploy}/kubernetes-gateway.yaml {deploy}/kubernetes-admin.yaml")
         self.check("bash -n", input=self.check("twostep completions bash"))
         self.check(f"twostep man {folder}")

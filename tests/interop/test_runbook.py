@@ -30,7 +30,10 @@ class Runbook(unittest.TestCase):
         (cluster.path / "prometheus.yml").write_text(json.dumps({
             "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
             "rule_files": ["alerts.yml"],
-            "scrape_configs": [{"job_name": "twostep", "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [
+                {"job_name": "twostep", "static_configs": [{"targets": targets}]},
+                {"job_name": "twostep-gateway", "file_sd_configs": [{"files": ["gateways.json"], "refresh_interval": "1s"}]},
+            ],
         }))
         listen = f"--web.listen-address 127.0.0.1:{self.prometheus}"
         cluster.start("prometheus", f"prometheus --config.file ../prometheus.yml --storage.tsdb.path . {listen}")
@@ -123,6 +126,7 @@ class Runbook(unittest.TestCase):
         self.cluster.stop("node-1")
         self.cluster.stop("node-2")
         self.alert("NoQuorum")
+        self.alert("CannotAppend")
         self.follow(1, start)
         self.follow(2, start, wait)
         self.alert("NoQuorum", fires=False)
@@ -137,12 +141,36 @@ class Runbook(unittest.TestCase):
         self.addCleanup(cluster.run, "umount --lazy node-2")
         cluster.run("cp -a moved/. node-2")
         cluster.start_nodes([2])
+        cluster.run("fallocate -l 850M node-2/ballast")
+        self.alert("DiskNearlyFull")
         subprocess.run("cat /dev/zero > node-2/ballast", shell=True, cwd=cluster.path, capture_output=True)
         cluster.run("twostep bench --cluster client-0 --for 2s --op-bytes 4096")
         self.alert("DiskFull")
         self.assertIn("100%", self.follow(2, *steps("Disk full")))
         self.alert("DiskFull", fires=False)
+        self.alert("DiskNearlyFull", fires=False)
         self.recovered()
+
+    def test_process_keeps_restarting(self):
+        uptime = f'twostep_uptime_seconds{{instance="127.0.0.1:{self.cluster.ops_port + 2}"}}'
+        for restarts in 1, 2, 3:
+            eventually("it has run for a while", lambda: self.query(f"{uptime}>3"))
+            self.assertFalse(self.query('ALERTS{alertname="TwostepRestarting"}'))
+            self.cluster.stop("node-2")
+            self.cluster.start_node(2)
+            eventually("the restart is scraped", lambda count=restarts: self.query(f"resets({uptime}[15m])>={count}"))
+        self.alert("Restarting")
+        self.assertTrue(self.follow(2, *steps("Process keeps restarting")))
+        self.recovered()
+
+    def test_gateway_down(self):
+        cluster = self.cluster
+        cluster.start_gateway()
+        (cluster.path / "gateways.json").write_text(json.dumps([{"targets": [f"127.0.0.1:{cluster.http_port}"]}]))
+        eventually("it is scraped", lambda: self.query("twostep_gateway_ready==1"))
+        self.alert("GatewayDown", fires=False)
+        cluster.stop("gateway")
+        self.alert("GatewayDown")
 
     def test_disk_lost(self):
         self.cluster.stop("node-2")
