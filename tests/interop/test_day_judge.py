@@ -216,6 +216,22 @@ class Judge(unittest.TestCase):
         self.history.outages.append(outage)
         self.breaks()
 
+    def test_alerts_about_restarts_need_that_many(self):
+        for count, rules in (2, ["no_false_alert"]), (3, []):
+            self.history.alerts.append(Alert(75, "TwostepRestarting", 1, ""))
+            self.history.outages += [Outage(1, 10, 11)] * count + [Outage(2, 10, 11)]
+            self.breaks(*rules)
+
+    def test_health_tells_the_truth(self):
+        for seconds, rules in (range(-1, 5), ["health_tells_the_truth"]), (range(0, 3), []), (range(50, 70), []):
+            self.history.denials = [Incident(at, "") for at in seconds]
+            self.breaks(*rules)
+
+    def test_repairs_end_in_time(self):
+        for ended, rules in (21, []), (21.1, ["repairs_end_in_time"]):
+            self.history.repairs.append(Lag("node 1", 10, ended, 3_000_000, 1_000_000))
+            self.breaks(*rules)
+
     def test_lags_end_in_time(self):
         for ended in 21.1, None:
             self.history.lags[0] = self.history.lags[0]._replace(ended=ended)

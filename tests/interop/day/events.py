@@ -98,6 +98,9 @@ class Events:
         await self._cluster.change(f"replace {node} {await self._cluster.start_successor(node)}")
         joined = time.monotonic()
         self._stage.history.outages.append(Outage(node, stopped, joined))
+        gateway = self._cluster.gateways[IMPORTER][0]
+        oldest = Place.of(await self._stage.cursor(gateway, "oldest")).decree
+        backlog = self._ledger.bytes_between(oldest, self._ledger.newest.decree)
         await self._catch_up(node, f"the new node {node}", last)
 
         async def is_repaired() -> bool:
@@ -105,7 +108,7 @@ class Events:
             return now.get("ready") == 1 and now.get("order_lacking_decrees") == 0
 
         await eventually(f"node {node} copies the order", is_repaired, REPAIR_S_MAX)
-        self._stage.history.repairs_s.append(time.monotonic() - joined)
+        self._stage.history.repairs.append(Lag(f"node {node}", joined, time.monotonic(), backlog, self._spare_to_fetch))
         await self._cluster.show_to_admins()
 
     async def _slow_consumer(self) -> None:

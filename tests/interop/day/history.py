@@ -160,7 +160,10 @@ class History:
     events: list[Event] = field(default_factory=list)
     lags: list[Lag] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
-    repairs_s: list[float] = field(default_factory=list)
+    # From the change that adds a node until it has the whole order.
+    repairs: list[Lag] = field(default_factory=list)
+    # More than f nodes said that the cluster cannot append.
+    denials: list[Incident] = field(default_factory=list)
     leader_changes: list[Incident] = field(default_factory=list)
     alerts: list[Alert] = field(default_factory=list)
     punishments: list[Incident] = field(default_factory=list)

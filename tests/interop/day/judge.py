@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 
-from .history import Append, Failure, History, Kind, Lag, Place, Sighting
+from .history import Alert, Append, Failure, History, Kind, Lag, Place, Sighting
 
 # These change the leader by design.
 MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT}
@@ -14,6 +14,12 @@ OUTAGE_THAT_ALERTS_S = 50
 # An alert may begin to fire until Prometheus has seen the node again.
 ALERT_DELAY_S = 15
 LAG_GRACE_S = 5
+# The day has more restarts than a real one. Alerts about that are true if this many lie within their window.
+RESTARTS_THAT_ALERT = 3
+LEADER_CHANGES_THAT_ALERT = 9
+ALERT_WINDOW_S = 900
+# The nodes' answers are polled, so they may be this much older than the truth.
+DENIAL_MARGIN_S = 2
 
 
 def findings(history: History) -> dict[str, list[str]]:
@@ -153,8 +159,40 @@ def no_false_alert(history: History) -> Iterator[str]:
             and alert.at <= outage.ended + ALERT_DELAY_S
             for outage in history.outages
         )
-        if not is_true:
+        if not is_true and not _is_true_of_restarts(history, alert):
             yield f"{when(history, alert.at)}: {alert.name}: {alert.summary}"
+
+
+def _is_true_of_restarts(history: History, alert: Alert) -> bool:
+    def is_recent(at: float) -> bool:
+        return 0 <= alert.at - at <= ALERT_WINDOW_S + ALERT_DELAY_S
+
+    if alert.name == "TwostepRestarting":
+        return sum(one.node == alert.node and is_recent(one.ended) for one in history.outages) >= RESTARTS_THAT_ALERT
+    changes = sum(is_recent(one.at) for one in history.leader_changes)
+    return alert.name == "TwostepLeaderChanges" and changes >= LEADER_CHANGES_THAT_ALERT
+
+
+def health_tells_the_truth(history: History) -> Iterator[str]:
+    """A denial that lasts is false if an append began and succeeded within it."""
+    for first, last in _spans([one.at for one in history.denials]):
+        if any(first <= one.due and one.acknowledged <= last for one in _acknowledged(history)):
+            yield f"{when(history, first)}: for {last - first:.0f} s, nodes denied appends that succeeded"
+
+
+def _spans(moments: list[float]) -> Iterator[tuple[float, float]]:
+    """Runs of neighbouring moments, without the margin at both ends."""
+    start = 0
+    for end, moment in enumerate(moments):
+        if end + 1 == len(moments) or moments[end + 1] - moment > DENIAL_MARGIN_S:
+            yield moments[start] + DENIAL_MARGIN_S, moment - DENIAL_MARGIN_S
+            start = end + 1
+
+
+def repairs_end_in_time(history: History) -> Iterator[str]:
+    for repair in history.repairs:
+        if repair.ended is None or repair.ended - repair.began > lag_bound_s(repair):
+            yield f"{when(history, repair.began)}: the repair of {repair.who} outlasted {lag_bound_s(repair):.1f} s"
 
 
 def lags_end_in_time(history: History) -> Iterator[str]:
@@ -202,6 +240,8 @@ RULES: list[Callable[[History], Iterator[str]]] = [
     no_consumer_is_cut_off,
     the_leader_stays,
     no_false_alert,
+    health_tells_the_truth,
     lags_end_in_time,
+    repairs_end_in_time,
     the_retention_deletes,
 ]

@@ -33,8 +33,9 @@ def figures(history: History) -> Iterator[str]:
             f"lag {when(history, lag.began)}: {lag.who}, {lag.backlog_bytes / 1e6:.1f} MB: "
             f"{lasted}, bound {lag_bound_s(lag):.1f} s"
         )
-    if history.repairs_s:
-        yield "repairs: " + ", ".join(f"{repair:.0f} s" for repair in history.repairs_s)
+    for repair in history.repairs:
+        took = (repair.ended or history.ended) - repair.began
+        yield f"repair of {repair.who}, {repair.backlog_bytes / 1e6:.1f} MB: {took:.1f} s, bound {lag_bound_s(repair):.1f} s"
     yield f"changes of the leader: {len(history.leader_changes)}"
     for change in history.leader_changes:
         yield f"  {when(history, change.at)}: {change.text}"

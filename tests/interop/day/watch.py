@@ -14,7 +14,7 @@ PERIOD_S = 1
 EXPIRY_PERIOD_S = 5
 PUNISHMENTS = {"rationed_clients": "rations a client", "wasteful_leaders_total": "suspects a leader of waste"}
 OF_A_RUNNING_NODE = ["epoch", "regency", "leader", "ready", "executed_decree", *PUNISHMENTS]
-NAMES = [*OF_A_RUNNING_NODE, "oldest_decree", "order_lacking_decrees"]
+NAMES = [*OF_A_RUNNING_NODE, "oldest_decree", "order_lacking_decrees", "can_append", "tolerated_faults"]
 SAMPLE = re.compile(rf"\ntwostep_({'|'.join(NAMES)})(?:{{[^}}]*}})? (\S+)".encode())
 
 
@@ -33,12 +33,15 @@ class Watch:
         self._term: tuple[int, int] | None = None
         self._oldest = 1
         self._leader = 0
+        self._denying: set[int] = set()
         self.executed = [0 for _ in NODES]
 
     async def follow(self, node: int, ops: Endpoint) -> None:
         before: dict[str, int] = {}
         while True:
-            if now := await metrics(ops):
+            now = await metrics(ops)
+            self._see_health(node, now)
+            if now:
                 self.executed[node] = now["executed_decree"]
                 self._see_leader(now)
                 self._see_deletion(now)
@@ -58,6 +61,13 @@ class Watch:
                     self._history.expiries.append(time.monotonic())
                 oldest = place
             await asyncio.sleep(EXPIRY_PERIOD_S)
+
+    def _see_health(self, node: int, now: dict[str, int]) -> None:
+        self._denying.discard(node)
+        if now.get("can_append") == 0:
+            self._denying.add(node)
+            if len(self._denying) > now["tolerated_faults"]:
+                self._history.denials.append(Incident(time.monotonic(), f"nodes {sorted(self._denying)}"))
 
     def _see_leader(self, now: dict[str, int]) -> None:
         term = (now["epoch"], now["regency"])
