@@ -1,7 +1,6 @@
-"""The upkeep of the order: repair, scrub and starts. It needs 20 GB of disk."""
+"""The upkeep of the order: scrub and starts. It needs 20 GB of disk."""
 
 import shutil
-import statistics
 import time
 from pathlib import Path
 from typing import Any
@@ -49,30 +48,6 @@ def restart(cluster: Cluster, *lost: str) -> float:
     return time.monotonic() - begun
 
 
-def repair(cluster: Cluster, load: str) -> tuple[float, list[dict[str, Any]]]:
-    """Returns bytes a second, and the reports of the load meanwhile."""
-    restart(cluster, "order")
-    eventually("the repair begins", lambda: figure(cluster, "repaired_bytes"))
-    begun, marks = time.monotonic(), [(0.0, figure(cluster, "repaired_bytes"))]
-    loads: list[dict[str, Any]] = []
-    while True:
-        report = bench(cluster, load)
-        if loads and not figure(cluster, "lacking"):
-            return (marks[-1][1] - marks[0][1]) / marks[-1][0], loads
-        marks.append((time.monotonic() - begun, figure(cluster, "repaired_bytes")))
-        loads.append(report)
-
-
-def memory_of_repair(cluster: Cluster) -> int:
-    """The MiB that the node gains. There is no load, which would fill its caches."""
-    restart(cluster, "order")
-    most = before = heap_mib(cluster)
-    while figure(cluster, "lacking") or not figure(cluster, "repaired"):
-        most = max(most, heap_mib(cluster))
-        time.sleep(0.05)
-    return most - before
-
-
 def settle(cluster: Cluster) -> None:
     """Journals reach back to the last but one snapshot."""
     for _ in range(3):
@@ -81,20 +56,12 @@ def settle(cluster: Cluster) -> None:
 
 def figures() -> Rows:
     with keeping_all() as cluster:
-        load = f"--rate {round(bench(cluster, '--for 1s')['ops_per_s'] / 2)} --for 1s"
         size = fill(cluster, 200e6)
         settle(cluster)
         found = {"s until a node with about 300 MB of order answers after a start": restart(cluster)}
         fill(cluster, 2000e6 - size)
         settle(cluster)
         found["the same with 2 GB"] = restart(cluster)
-        found["MiB of memory that a repair of 2 GB adds, without load"] = memory_of_repair(cluster)
-        alone = [bench(cluster, load) for _ in range(3)]
-        rate, loads = repair(cluster, load)
-        found["MB a second that it repairs, while clients call at half the peak"] = rate / 1e6
-        for name in "p50", "p99":
-            during, before = (statistics.median(one[f"{name}_us"] for one in reports) for reports in (loads, alone))
-            found[f"how many times as long their {name} is meanwhile"] = during / before
         pid = cluster.processes[f"node-{NODE}"].pid
         upkeep, whole = cpu_s(pid, "upkeep"), cpu_s(pid)
         bench(cluster, "--for 3s")

@@ -23,6 +23,7 @@ import pieces
 import replicas
 import single_appends
 import steps
+import week
 from tables import Rows, replace, table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -43,6 +44,7 @@ TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "appends-http": ("server, and connections", single_appends.figures),
     "replicas": ("each way", replicas.figures),
     "upkeep": ("what", lasting.figures),
+    "week": ("what, and the size of the order", week.figures),
     "gateway": ("`redis-benchmark`", gateway.figures),
     "cometbft": ("application", cometbft.figures),
     "faults": ("what", loads.faults),
