@@ -120,4 +120,5 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
+          # README.md sets a retention that fits this size.
           requests: {storage: 20Gi}

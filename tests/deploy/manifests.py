@@ -18,6 +18,7 @@ def test() -> None:
     rolling_update(load)
     create_admin, delete_admin = readme.blocks("An admin's pod")
     type_in(create_admin)
+    type_in(*readme.blocks("The retention"))
     backup(load)
     replace_node(load)
     type_in(delete_admin)
