@@ -117,12 +117,12 @@ def backups(cluster: Cluster) -> dict[str, float]:
 
 
 def streamed_mb_per_s(cluster: Cluster, readers: int) -> float:
-    """The readers begin at even distances within the older half of the order."""
+    """The readers begin at even distances within the order."""
     newest = cluster.control(NODE, request="status")["status"]["executed"]
     begun = time.monotonic()
     processes = []
     for reader in range(readers):
-        url = f"{cluster.url}/order?from={1 + newest * reader // (2 * readers)}&until=newest"
+        url = f"{cluster.url}/order?from={1 + newest * reader // readers}&until=newest"
         command = ["curl", "--noproxy", "*", "-s", "-m", str(READING_S), "-o", os.devnull, "-w", "%{size_download}", url]
         processes.append(subprocess.Popen(command, stdout=subprocess.PIPE))
     return sum(json.loads(one.communicate()[0]) for one in processes) / 1e6 / (time.monotonic() - begun)

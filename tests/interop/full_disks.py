@@ -63,12 +63,12 @@ class Producer:
 
 
 class FullDisks(unittest.TestCase):
-    def begin(self, flags: str = "", mebibytes: tuple[int, ...] = (64, 64, 64, 64)) -> None:
+    def begin(self, flags: str = "", mebibytes: tuple[int, ...] = (64, 64, 64, 64), kind: str = "ext4") -> None:
         self.cluster = cluster = self.enterContext(Cluster(f"--order --clients 2 {flags}"))
         self.disks = []
         for node in NODES:
             (cluster.path / f"node-{node}").rename(cluster.path / "moved")
-            self.disks.append(LoopDisk(cluster.path / f"disk-{node}", cluster.path / f"node-{node}", mebibytes[node]))
+            self.disks.append(LoopDisk(cluster.path / f"disk-{node}", cluster.path / f"node-{node}", mebibytes[node], kind))
             self.addCleanup(self.disks[node].close)
             cluster.run(f"cp -a moved/. node-{node}")
             shutil.rmtree(cluster.path / "moved")
@@ -237,6 +237,13 @@ class FullDisks(unittest.TestCase):
                     with contextlib.suppress(OSError):
                         while True:
                             os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
+
+    def test_xfs_fills_and_a_shorter_retention_frees_it(self) -> None:
+        self.begin(mebibytes=(300, 300, 300, 300), kind="xfs")
+        self.produce()
+        self.wait_until_full()
+        self.follow("All disks fill", RETENTION="2MiB")
+        self.appends_continue(1000)
 
     def test_a_foreign_file_fills_large_disks_under_load(self) -> None:
         self.begin(mebibytes=(512,) * 4)

@@ -17,6 +17,7 @@ FORMAT = {
     # No blocks are reserved for root, so the disk is as full for the test as for a user.
     "ext4": ["mkfs.ext4", "-q", "-m", "0", "-b", str(BLOCK_BYTES)],
     "btrfs": ["mkfs.btrfs", "-q"],
+    "xfs": ["mkfs.xfs", "-q"],
 }
 
 
@@ -30,7 +31,7 @@ def isolate() -> None:
 
 
 class LoopDisk:
-    """An empty file system in the new file `image`, mounted at `directory`. btrfs needs 128 MiB."""
+    """An empty file system in the new file `image`, mounted at `directory`. btrfs needs 128 MiB, and XFS 300 MiB."""
 
     def __init__(self, image: Path | str, directory: Path | str, mebibytes: int, kind: str = "ext4") -> None:
         self.image = Path(image)

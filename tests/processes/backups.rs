@@ -212,7 +212,8 @@ fn a_backup_at_a_decree_fails_for_a_gap_and_stays() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
     fill(&testnet);
     testnet.kill(1);
-    fill(&testnet);
+    let value = "v".repeat(60_000);
+    (0..60).for_each(|key| drop(testnet.answer(&format!("put key{key} {value}"))));
     // The node installs a snapshot, and no other node is left to fill its gap.
     for node in [0, 2, 3] {
         testnet.wait_equal(node);

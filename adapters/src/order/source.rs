@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use twostep_engine::__private::streams::resume;
+use twostep_engine::__private::streams::{check_kept, is_at_end, resume};
 use twostep_engine::{Decree, FollowError};
 
 use super::own_follower::OwnFollower;
@@ -105,7 +105,12 @@ impl History<'_> {
             }
             self.release();
             let lease = self.order.leases.lease(self.needed_bytes).await;
-            let follower = resume(client, (!self.seeks_oldest).then(|| place.cursor(client)));
+            let mut after = (!self.seeks_oldest).then(|| place.cursor(client));
+            // The rest of that decree may have expired while the stream waited.
+            if let Some(cursor) = after.as_mut().filter(|cursor| !is_at_end(**cursor)) {
+                *cursor = check_kept(client, *cursor).await?;
+            }
+            let follower = resume(client, after);
             self.own = Some(OwnFollower::new(follower, lease, self.needed_bytes));
         }
     }

@@ -234,8 +234,12 @@ impl Recorder {
         if self.writer.has_ended() {
             return JournalState::Failed;
         }
+        // Otherwise each brief relief would add another window of bodies to those that wait.
+        let stays_full = self.state == JournalState::Full && !self.takes_more();
         match self.shared.state(platform::now()) {
-            JournalState::Ok | JournalState::Slow if self.counts_as_full => JournalState::Full,
+            JournalState::Ok | JournalState::Slow if self.counts_as_full || stays_full => {
+                JournalState::Full
+            }
             state => state,
         }
     }
@@ -244,6 +248,13 @@ impl Recorder {
     pub fn takes_more(&self) -> bool {
         self.shared.waiting_records.load(Ordering::Relaxed) < WAITING_RECORDS_MAX
             && self.shared.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX
+    }
+
+    /// Whether the replica knows that the journal is full, so that it stores no bodies, and there is room
+    /// for its other records.
+    pub(crate) fn takes_more_without_bodies(&self) -> bool {
+        self.state == JournalState::Full
+            && self.shared.waiting_records.load(Ordering::Relaxed) < WAITING_RECORDS_MAX
     }
 
     /// Allows the writer to remove the decrees up to `decree`: neither role needs them.

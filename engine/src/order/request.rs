@@ -119,6 +119,11 @@ mod tests {
             OrderRequest::Inquiry(Inquiry::NoLink { node: 7 }),
             "40 04 07",
         );
+        let rest = Inquiry::RestOfDecree {
+            decree: 7,
+            index: 9,
+        };
+        pin(OrderRequest::Inquiry(rest), "40 05 07 09");
     }
 
     #[test]
@@ -160,7 +165,7 @@ mod tests {
 
     #[test]
     fn kinds_and_variants_without_pinned_bytes_are_refused() {
-        for head in ["06", "42", "ff", "40 05", "41 03", "80 0700000000000000 05"] {
+        for head in ["06", "42", "ff", "40 06", "41 03", "80 0700000000000000 05"] {
             let unknown = message(&format!("{head} {}", "00".repeat(28)));
             assert_eq!(OrderRequest::parse(&unknown), None, "{head}");
         }

@@ -172,6 +172,13 @@ fn forget(testnet: &mut Testnet) {
 }
 
 fn start_by_mistake(testnet: &mut Testnet) {
+    // A client does not wait for the request that closes its session. The wrong program would execute it.
+    for node in 0..4 {
+        testnet.wait_until(node, "has ordered all that it got", |it| {
+            let has_learned = it["proposed"].as_u64() <= it["learned"].as_u64();
+            it["client_links"] == 0 && it["waiting"] == 0 && has_learned
+        });
+    }
     testnet.wait_learners_equal();
     forget(testnet);
     (0..4).for_each(|node| testnet.start(node, "--state-machine null"));

@@ -141,7 +141,7 @@ async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<E
         let (_, clients) = page(session, after).await?;
         let withheld = withheld(session, now, after).await?;
         if usages.is_none() && Rule::Quotas.holds_in(now.version()) {
-            usages = Some(quota::all_usage(session).await?);
+            usages = Some(super::usage::all_usage(session).await?);
         }
         let Some(last) = clients.last() else {
             if let Some(usages) = usages.filter(|_| !as_json) {

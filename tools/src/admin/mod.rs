@@ -17,6 +17,7 @@ mod ordering;
 mod quota;
 mod quota_file;
 mod repair_rate;
+mod repair_rate_change;
 mod retention;
 mod retention_file;
 mod settings;
@@ -24,6 +25,7 @@ mod shared_size;
 mod skip;
 mod snapshot;
 mod survey;
+mod usage;
 mod waiting;
 
 use std::io::{self, IsTerminal};
@@ -46,7 +48,7 @@ use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use self::quota_file::SignedQuota;
-use self::repair_rate::SignedRepairRate;
+use self::repair_rate_change::SignedRepairRate;
 use self::retention_file::SignedRetention;
 use self::settings::Setting;
 pub use self::survey::Survey;
@@ -309,7 +311,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                 return retention::propose(connection, &wanted, how);
             }
             if let ([Setting::RepairRate(rate)], []) = (&settings[..], &add[..]) {
-                return repair_rate::propose(connection, *rate, how);
+                return repair_rate_change::propose(connection, *rate, how);
             }
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
                 return skip::propose(connection, *height, how);

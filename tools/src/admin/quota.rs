@@ -1,17 +1,13 @@
 //! `twostep cluster clients add --quota`. One signed change sets a client's rights and its quota.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Error, Result, anyhow, bail, ensure};
-use twostep_crypto::ClientId;
+use anyhow::{Error, Result, bail, ensure};
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::consumers::read_state;
-use twostep_engine::__private::quotas::{
-    ClientUsage, ClusterAnswer, ClusterRefusal, ClusterRequest, call_cluster,
-};
+use twostep_engine::__private::quotas::{ClusterAnswer, ClusterRefusal, call_cluster};
 use twostep_engine::__private::retention::{Retention, RetentionRequest};
 use twostep_engine::client::{AdminError, Client, Session};
 use twostep_engine::clients::ClientEntry;
@@ -21,9 +17,10 @@ use twostep_engine::node::program::explained;
 use super::change_file::{check_is_admin, lacks_signatures};
 use super::how::How;
 use super::members::{confirm, show_change};
-use super::ordering::{before, has_rights, page};
+use super::ordering::{has_rights, page};
 use super::quota_file::{ClientWithQuota, Quota, SignedQuota};
 use super::shared_size::warn_of_shared_size;
+use super::usage::usage_of;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 use crate::numbers::grouped;
@@ -92,32 +89,6 @@ pub fn submit(connection: &Connection, path: &Path, signed: &SignedQuota) -> Res
         }
         order(client, session, signed).await
     })
-}
-
-/// The figures of all clients that use space or have a quota.
-pub async fn all_usage(session: &Session) -> Result<BTreeMap<ClientId, ClientUsage>> {
-    let mut all = BTreeMap::new();
-    loop {
-        let after = all.last_key_value().map_or(ClientId([0; 16]), |it| *it.0);
-        let page = usage_page(session, after).await?;
-        if page.is_empty() {
-            return Ok(all);
-        }
-        all.extend(page.into_iter().map(|one| (ClientId(one.client), one)));
-    }
-}
-
-async fn usage_page(session: &Session, after: ClientId) -> Result<Vec<ClientUsage>> {
-    match call_cluster(session, &ClusterRequest::ListUsage { after: after.0 }).await? {
-        ClusterAnswer::Usage(page) => Ok(page),
-        other => Err(anyhow!("the cluster answered {other:?} in place of a list")),
-    }
-}
-
-async fn usage_of(session: &Session, client: ClientId) -> Result<ClientUsage> {
-    let page = usage_page(session, before(client)).await?;
-    let own = page.into_iter().find(|one| one.client == client.0);
-    Ok(own.unwrap_or_default())
 }
 
 /// Refuses `what` before protocol version 5. Also brings the admin's directory to the present epoch.

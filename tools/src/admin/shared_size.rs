@@ -8,8 +8,8 @@ use twostep_engine::client::{Client, Session};
 use twostep_engine::clients::ClientEntry;
 
 use super::ordering::page;
-use super::quota::all_usage;
 use super::quota_file::ClientWithQuota;
+use super::usage::all_usage;
 use crate::numbers::grouped;
 
 /// Warns unless the quotas of all writers fit into `size`, once the client `changed` is as wanted.
@@ -44,6 +44,10 @@ pub async fn warn_of_shared_size(
         print_notice!(
             "  WARNING: one client can expire the others' data, because {why}. Give each writer a quota with `twostep cluster clients add KEYS --quota SIZE`, so that their sum is below {}",
             Retention::Bytes(size)
+        );
+    } else if quotas.len() > 1 {
+        print_notice!(
+            "  the quotas fit into the size. That also counts 450 bytes for each decree, so leave more room if the clients append small operations one at a time"
         );
     }
     Ok(())

@@ -1,5 +1,9 @@
 //! Reads the list of consumers a page at a time, so that its reader decides what to keep.
 
+use std::collections::BTreeMap;
+
+use twostep_protocol::__private::Rule;
+
 use super::error::ConsumerError;
 use super::position::ConsumerPosition;
 use super::requests::{check_version, in_time, read};
@@ -16,6 +20,8 @@ use crate::types::Decree;
 pub struct ConsumerPages<'a> {
     pool: &'a SessionPool,
     first_kept: Place,
+    /// For places in that decree: whether a follower can continue from there.
+    is_kept: BTreeMap<u32, bool>,
     after: ConsumerId,
 }
 
@@ -27,6 +33,7 @@ impl<'a> ConsumerPages<'a> {
             pool,
             // This comes first, so that a consumer which moves meanwhile does not seem overrun.
             first_kept: in_time(pool, first_kept_place(pool.client())).await??,
+            is_kept: BTreeMap::new(),
             after: ConsumerId::default(),
         })
     }
@@ -42,12 +49,31 @@ impl<'a> ConsumerPages<'a> {
         let Some(last) = page.last() else {
             return Ok(None);
         };
-        self.after = last.id.clone();
-        let positions = page.into_iter().map(|mut state| {
-            state.is_overrun |= state.place < self.first_kept;
-            ConsumerPosition::new(self.pool.client(), state)
-        });
-        Ok(Some(positions.collect()))
+        let last = last.id.clone();
+        let mut positions = Vec::new();
+        for mut state in page {
+            state.is_overrun = state.is_overrun || self.is_lost(state.place).await?;
+            positions.push(ConsumerPosition::new(self.pool.client(), state));
+        }
+        self.after = last;
+        Ok(Some(positions))
+    }
+
+    async fn is_lost(&mut self, place: Place) -> Result<bool, ConsumerError> {
+        let client = self.pool.client();
+        // From version 5 on, it depends on the cursor whether the learners serve the rest of its decree.
+        if place >= self.first_kept
+            || place.decree < self.first_kept.decree
+            || !Rule::Erasure.holds_in(client.version())
+        {
+            return Ok(place < self.first_kept);
+        }
+        if !self.is_kept.contains_key(&place.index) {
+            let cursor = client.cursor(Decree(place.decree), place.index);
+            let checked = in_time(self.pool, client.check_kept(cursor)).await?;
+            self.is_kept.insert(place.index, checked.is_ok());
+        }
+        Ok(!self.is_kept[&place.index])
     }
 }
 

@@ -16,7 +16,7 @@ use crate::types::Decree;
 /// Nodes that have begun their erasure late get two more snapshots, but only this often.
 const LATE_IMAGES_EVERY: Duration = Duration::from_secs(60);
 /// Each index from here on names the end of a decree, and no operation.
-const FIRST_END: u32 = 1 << 31;
+pub(crate) const FIRST_END: u32 = 1 << 31;
 
 /// All zeros before protocol version 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

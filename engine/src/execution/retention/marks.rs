@@ -121,7 +121,7 @@ impl Marks {
         self.kept.truncate(len);
     }
 
-    pub fn age_of(&self, mark: &Mark) -> u64 {
+    fn age_of(&self, mark: &Mark) -> u64 {
         (self.now.time - mark.time).min(self.now.uptime - mark.uptime)
     }
 

@@ -242,14 +242,12 @@ impl RetentionTable {
         let marks = &self.head.marks;
         let retention = self.setting()?.retention;
         let last = self.head.unmarked;
-        // Without a mark, nothing tells how much of their age was an outage.
-        let first_mark = retention.age().zip(marks.kept.first());
+        // Until an age is set, the uptime follows the agreed time. Then it leaves outages out.
+        let now = Duration::from_nanos(marks.now.time.min(marks.now.uptime));
         let share = UnmarkedShare {
             last,
             bytes: (retention.bytes()).map(|bytes| bytes.saturating_sub(marks.now.bytes)),
-            since: first_mark.map(|(age, mark)| {
-                Duration::from_nanos(mark.time + marks.age_of(mark)).saturating_sub(age)
-            }),
+            since: retention.age().map(|age| now.saturating_sub(age)),
             held_from: self.consumers.first_from(0),
         };
         (marks.expired.decree < last).then_some(share)

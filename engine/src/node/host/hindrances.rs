@@ -4,6 +4,7 @@ use twostep_protocol::__private::Rule;
 
 use super::ports::Links;
 use super::replica_host::Host;
+use crate::hindrance::Hindrance;
 use crate::node::observe::appends::Circumstances;
 use crate::node::observe::status::QuorumStatus;
 use crate::node::observe::watchdog::Work;
@@ -11,11 +12,7 @@ use crate::platform;
 use crate::protocol::Readiness;
 
 impl Host {
-    pub(super) fn with_circumstances<T>(
-        &self,
-        readiness: &Readiness,
-        look: impl FnOnce(&Circumstances<'_>) -> T,
-    ) -> T {
+    pub(super) fn hindrance(&self, readiness: &Readiness) -> Option<Hindrance> {
         let order = &self.outbox.order;
         let me = self.identification.node;
         let learners = self.identification.cluster.configuration.learners();
@@ -25,19 +22,20 @@ impl Host {
             late.insert(me);
         }
         let has_stalled = |work| order.watchdog.stalled_for(work, platform::now()).is_some();
-        look(&Circumstances {
+        let circumstances = Circumstances {
             quorums: &Vec::from_iter(readiness.quorums.iter().map(QuorumStatus::of)),
             is_gate_shut: order.is_gate_shut(),
             late_learners: late.iter().filter(|node| learners.contains(*node)).count(),
             is_stalled: readiness.stalled || has_stalled(Work::Decrees),
             chain_stands: has_stalled(Work::Blocks),
-        })
+        };
+        circumstances.hindrance()
     }
 
     pub(super) fn tell_hindrance(&self, links: &mut impl Links, readiness: &Readiness) {
         // Clients of release 0.1.0 would count the notice as malformed.
         let version = self.identification.cluster.configuration.version();
-        let hindrance = self.with_circumstances(readiness, |it| it.hindrance());
+        let hindrance = self.hindrance(readiness);
         if let Some(hindrance) = hindrance.filter(|_| Rule::AgreedRetention.holds_in(version)) {
             let notice = hindrance.to_notice();
             for client in links.clients() {

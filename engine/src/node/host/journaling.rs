@@ -6,7 +6,6 @@ use tracing::{info, warn};
 
 use super::ports::Links;
 use super::replica_host::Host;
-use crate::journal::Recorder;
 use crate::machine::{Input, JournalState};
 use crate::protocol::Replica;
 use crate::types::{Decree, Time};
@@ -73,16 +72,10 @@ impl Host {
         }
     }
 
-    /// Whether the loop reads further messages. It waits for a journal that is only slow.
+    /// Whether the loop reads further messages. It waits for a journal that is only slow. On a full disk,
+    /// waiting may not help: the messages tell the node what it may delete.
     pub fn takes_messages(&self) -> bool {
         let recorder = self.outbox.recorder.as_ref();
-        recorder.is_none_or(Recorder::takes_more) || self.drops_replica_messages()
-    }
-
-    /// Whether the journal has no room for more records, and waiting may not help. The node still
-    /// takes the messages about the order: they tell it what it may delete to make room.
-    pub(super) fn drops_replica_messages(&self) -> bool {
-        let recorder = self.outbox.recorder.as_ref();
-        recorder.is_some_and(|it| !it.takes_more() && it.state() == JournalState::Full)
+        recorder.is_none_or(|it| it.takes_more() || it.takes_more_without_bodies())
     }
 }

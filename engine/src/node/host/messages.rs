@@ -59,9 +59,6 @@ impl Host {
             }
             return;
         }
-        if self.drops_replica_messages() {
-            return;
-        }
         self.outbox.asker = asker;
         let (epoch, bytes) = wire::split_epoch(bytes);
         if epoch != wire::short(self.epoch()) && !wire::shows_birth(bytes) {
@@ -119,9 +116,6 @@ impl Host {
 
     /// Handles a message that a lane has checked.
     pub(crate) fn on_prechecked(&mut self, links: &mut impl Links, now: Time, message: Prechecked) {
-        if self.drops_replica_messages() {
-            return;
-        }
         let submitted = message.submitted();
         let measured = self.begin_message(false);
         let outbox = &mut self.outbox;

@@ -13,6 +13,7 @@ use super::peer_watch::linked_for;
 use super::replica_host::Host;
 use crate::message::Status;
 use crate::node::links::report::LinksReport;
+use crate::node::observe::appends;
 use crate::node::observe::growing_lag::GrowingLag;
 use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::status::{
@@ -168,7 +169,7 @@ impl Host {
                 .named()
                 .chain(named(&counters))
                 .chain(self.vote_ahead(now).map(VoteAhead::counter))
-                .chain([self.with_circumstances(&readiness, |it| it.counter())])
+                .chain([appends::counter(self.hindrance(&readiness))])
                 .chain(growing_lag(replica, now).map(GrowingLag::counter))
                 .chain(
                     self.chain()

@@ -37,10 +37,10 @@ impl Circumstances<'_> {
         };
         Hindrance::ALL.into_iter().find(holds)
     }
+}
 
-    pub fn counter(&self) -> (&'static str, u64) {
-        (HINDRANCE, self.hindrance().map_or(0, |one| one as u64))
-    }
+pub(crate) fn counter(hindrance: Option<Hindrance>) -> (&'static str, u64) {
+    (HINDRANCE, hindrance.map_or(0, |one| one as u64))
 }
 
 /// Why the cluster cannot append, in the view of this node. None if it can.

@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use super::shared::KeptOrder;
+use crate::execution::retention::erasure::FIRST_END;
 use crate::execution::retention::wire::ConsumerId;
 use crate::node::observe::consumers::ConsumersStatus;
 use crate::node::observe::usage::UsageStatus;
@@ -31,7 +32,7 @@ impl KeptOrder {
             .as_ref()
             .map_or(0, |shelf| shelf.expiry().expired);
         for one in &mut all {
-            let needed = one.place.decree + u64::from(one.place.index == u32::MAX);
+            let needed = one.place.decree + u64::from(one.place.index >= FIRST_END);
             one.is_overrun |= needed < floor || one.place.decree < expired;
         }
         ConsumersStatus::new(

@@ -139,6 +139,13 @@ pub(super) struct Part {
     bodies: Bodies,
 }
 
+/// Consecutive decrees of a part, and where its notes file has their records.
+pub(super) struct Slice {
+    pub part: u64,
+    pub decrees: Range<u64>,
+    bytes: Range<usize>,
+}
+
 #[derive(Debug)]
 struct Bodies {
     path: PathBuf,
@@ -170,7 +177,47 @@ impl Part {
     }
 
     pub fn open_from(source: Source, folder: &Path, first: u64) -> io::Result<Part> {
-        let mut part = Part {
+        let mut part = Part::unread(source, folder, first)?;
+        part.refresh()?;
+        Ok(part)
+    }
+
+    /// A part with only the decrees of this slice. It must not be refreshed. Fails if a record has changed.
+    pub fn open_slice(folder: &Path, slice: &Slice) -> io::Result<Part> {
+        let mut part = Part::unread(Source::Cache, folder, slice.part)?;
+        part.first = slice.decrees.start;
+        part.bytes.resize(slice.bytes.len(), 0);
+        part.notes
+            .read_at(&mut part.bytes, slice.bytes.start as u64)?;
+        part.parse_from(0);
+        match part.end() == slice.decrees.end && part.damaged_from.is_none() {
+            true => Ok(part),
+            false => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    /// Cuts the decrees into slices with about this many bytes of notes. A damaged part has none.
+    pub fn slices(&self, bytes_max: usize) -> Vec<Slice> {
+        let mut slices = Vec::<Slice>::new();
+        let records = self.decrees.iter().filter(|_| self.damaged_from.is_none());
+        for (decree, record) in (self.first..).zip(records) {
+            match slices.last_mut() {
+                Some(last) if record.end - last.bytes.start <= bytes_max => {
+                    last.decrees.end = decree + 1;
+                    last.bytes.end = record.end;
+                }
+                _ => slices.push(Slice {
+                    part: self.first,
+                    decrees: decree..decree + 1,
+                    bytes: record.start - HEADER_BYTES..record.end,
+                }),
+            }
+        }
+        slices
+    }
+
+    fn unread(source: Source, folder: &Path, first: u64) -> io::Result<Part> {
+        Ok(Part {
             first,
             notes: file_system::open(&notes_path(folder, first), Access::Read)?,
             bytes: Vec::new(),
@@ -185,17 +232,20 @@ impl Part {
                 file: None,
                 window: ReadWindow::default(),
             },
-        };
-        part.refresh()?;
-        Ok(part)
+        })
     }
 
     /// Reads the records that were appended since the last read.
     pub fn refresh(&mut self) -> io::Result<()> {
-        let mut at = self.bytes.len();
+        let at = self.bytes.len();
         self.bodies
             .source
             .read_rest(&*self.notes, &mut self.bytes)?;
+        self.parse_from(at);
+        Ok(())
+    }
+
+    fn parse_from(&mut self, mut at: usize) {
         while at < self.bytes.len() {
             let Some(place) = self.frame(at).or_else(|| self.find_after_damage(at)) else {
                 break;
@@ -214,7 +264,6 @@ impl Part {
             at = place.end;
         }
         self.bytes.truncate(at);
-        Ok(())
     }
 
     /// The payload range of the frame at this offset, if the frame is intact.

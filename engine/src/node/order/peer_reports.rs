@@ -34,7 +34,7 @@ impl KeptOrder {
             ..PeerReports::default()
         };
         bulletins.retain(|(node, _)| linked.contains(*node));
-        reports.copies = self.copies_elsewhere(&bulletins);
+        reports.copies = self.copies_elsewhere(&bulletins, missing);
         let serving = linked.minus(missing);
         bulletins.retain(|(node, _)| serving.contains(*node));
         for (by, _) in &bulletins {
@@ -54,18 +54,21 @@ impl KeptOrder {
     /// None if this node has no copy, or if a learner's release sends no bulletins.
     ///
     /// Only a gap counts as a missing copy. Waiting cannot restore what retention has deleted, and
-    /// every bulletin lags behind the newest decrees.
-    fn copies_elsewhere(&self, bulletins: &[(NodeId, Bulletin)]) -> Option<u64> {
+    /// every bulletin lags behind the newest decrees. But a `missing` peer that lags by more than a window
+    /// may never get them.
+    fn copies_elsewhere(&self, bulletins: &[(NodeId, Bulletin)], missing: NodeSet) -> Option<u64> {
         let learners = self.configuration().learners();
         let has_copy = self.shelf.is_some() && learners.contains(self.me);
         if !has_copy || learners.minus(self.unheard()) != learners {
             return None;
         }
-        let others = bulletins
-            .iter()
-            .filter(|(node, _)| learners.contains(*node));
-        let others = others.map(|(_, bulletin)| &bulletin.holdings);
         let own = self.holdings();
+        let window = self.configuration().limits().window;
+        let others = bulletins.iter().filter(|(node, bulletin)| {
+            let is_near = bulletin.holdings.end.saturating_add(window) >= own.end;
+            learners.contains(*node) && (is_near || !missing.contains(*node))
+        });
+        let others = others.map(|(_, bulletin)| &bulletin.holdings);
         let ranges = even_ranges(others.clone().chain([&own]), own.floor..own.end);
         let held = ranges
             .iter()

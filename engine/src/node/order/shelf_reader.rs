@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::notes_index::NotesIndex;
 use super::part::{Part, Place, Stored};
 use super::part_writer::PartWriter;
 use super::shelf::Shelf;
@@ -22,6 +23,9 @@ pub(super) struct ShelfReader {
     pub shelf: Arc<Shelf>,
     /// The cached parts, least recently used first.
     parts: VecDeque<Part>,
+    index: NotesIndex,
+    /// The slice that was read last, and the first decree of its part.
+    slice: Option<(u64, Part)>,
     generation: u64,
 }
 
@@ -30,17 +34,41 @@ impl ShelfReader {
         ShelfReader {
             shelf,
             parts: VecDeque::new(),
+            index: NotesIndex::default(),
+            slice: None,
             generation: 0,
+        }
+    }
+
+    fn forget_outdated(&mut self) {
+        let generation = self.shelf.lock().generation();
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.parts.clear();
+            self.index.clear();
+            self.slice = None;
+        }
+    }
+
+    /// As much of the part at `first` as this decree needs.
+    fn part_with(&mut self, first: u64, decree: u64) -> io::Result<&mut Part> {
+        self.forget_outdated();
+        self.slice.take_if(|(part, slice)| {
+            *part != first || !(slice.first..slice.end()).contains(&decree)
+        });
+        if self.slice.is_none() && self.parts.iter().all(|part| part.first != first) {
+            let slice = self.index.find(first, decree);
+            let opened = slice.and_then(|it| Part::open_slice(&self.shelf.folder, it).ok());
+            self.slice = opened.map(|slice| (first, slice));
+        }
+        match self.slice {
+            Some((_, ref mut slice)) => Ok(slice),
+            None => self.part(first, decree),
         }
     }
 
     /// The part that begins at `first`. Reads new records if the cached notes end before `needed`.
     fn part(&mut self, first: u64, needed: u64) -> io::Result<&mut Part> {
-        let generation = self.shelf.lock().generation();
         let parts = &mut self.parts;
-        if std::mem::replace(&mut self.generation, generation) != generation {
-            parts.clear();
-        }
         if parts.back().is_none_or(|part| part.first != first) {
             parts.back_mut().into_iter().for_each(Part::release);
             let known = parts.iter().position(|part| part.first == first);
@@ -51,7 +79,7 @@ impl ShelfReader {
             while parts.len() >= PARTS_MAX
                 || parts.iter().map(Part::memory).sum::<usize>() > PART_BYTES_MAX
             {
-                parts.pop_front();
+                parts.pop_front().inspect(|part| self.index.add(part));
             }
             parts.push_back(part);
         }
@@ -72,7 +100,7 @@ impl ShelfReader {
         let first = self.shelf.lock().part_of(decree);
         let first = first.ok_or(io::ErrorKind::NotFound)?;
         let shelf = Arc::clone(&self.shelf);
-        let found = self.part(first, decree).and_then(look);
+        let found = self.part_with(first, decree).and_then(look);
         if found.is_err() {
             shelf.lock().suspect(first);
         }
@@ -99,6 +127,7 @@ impl ShelfReader {
             .range(first.map_or(0, |(first, _)| *first)..);
         let searched: Vec<u64> = later.map(|(first, _)| *first).take(SEARCHED_MAX).collect();
         drop(contents);
+        self.forget_outdated();
         let mut found = Vec::<(u64, Vec<u8>)>::new();
         let mut bytes = 0;
         let mut beyond = 0;
@@ -152,5 +181,6 @@ impl ShelfReader {
     /// Closes the bodies files, so that deleting them frees space.
     pub fn release(&mut self) {
         self.parts.iter_mut().for_each(Part::release);
+        self.slice = None;
     }
 }

@@ -189,7 +189,8 @@ impl Watch<'_> {
             order.is_segment_requested.store(true, Ordering::Release);
         }
         // A single full node needs room to catch up with those that have executed a shorter retention.
-        let is_behind = self.upkeep.expired_elsewhere() > order.executed();
+        let is_behind = files.configuration.learners().contains(order.me)
+            && self.upkeep.expired_elsewhere() > order.executed();
         let may_use = is_behind || lock(&order.space().gate).may_use_reserve;
         let is_needed = self.level > Space::Ample && may_use;
         let wanted = if is_needed {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use super::erasure::ErasurePace;
+use super::erasure_pace::ErasurePace;
 use super::repair_progress::RepairProgress;
 use super::scrub_state::ScrubState;
 use super::shared::KeptOrder;

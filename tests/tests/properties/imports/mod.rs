@@ -37,7 +37,7 @@ const HOSTS: [&str; 41] = [
     "client/consumers/requests.rs",
     "client/quota_watch.rs",
     "client/repeats.rs",
-    "client/throttling.rs",
+    "client/notices.rs",
     "client/extent.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.

@@ -35,6 +35,13 @@ impl StateTransfer {
         if !turn.may_serve(from, bytes) {
             return Err(Refusal::Share);
         }
+        // Without a journal that works, it can learn only one window, and must not pin this log for that.
+        let status = turn.peers.status(from);
+        let is_stuck = status.is_some_and(|(status, _)| status.journal_stuck);
+        if is_stuck && first <= self.snapshots.held() && !turn.member.tuning.snapshots_may_differ {
+            self.snapshots.offer(from, first, turn);
+            return Ok(());
+        }
         // A learner that reads ahead still needs all that it has not acknowledged.
         let needs_above = Decree(first.0.saturating_sub(1)).min(ordering.acks.of(from));
         self.snapshots.on_pull(from, first, needs_above, turn);

@@ -300,6 +300,7 @@ impl StateTransfer {
             self.snapshots.ask_at = None;
             self.snapshots.forget_own();
             if certificate.snapshot.decree > learned {
+                self.snapshots.skipped_to = certificate.snapshot.decree;
                 self.forget_pull();
             }
         } else {

@@ -60,6 +60,10 @@ pub(crate) struct Snapshots {
     uncertified_since: Option<Time>,
     /// Certified and complete, ascending. At most [`HELD_MAX`], and those that others receive.
     held: VecDeque<SnapshotCertificate>,
+    /// The newest installed snapshot that was above the log. The journal leads from no older one to it.
+    pub(super) skipped_to: Decree,
+    /// Whether the host holds only that one, because the journal needed the space.
+    has_dropped_skipped: bool,
     /// By learner: the snapshot that it was offered or took a chunk of last, and when.
     taking: BTreeMap<NodeId, (Decree, Time)>,
     pub(super) offer: Option<Offer>,
@@ -79,6 +83,8 @@ impl Snapshots {
             postponed: Vec::new(),
             uncertified_since: None,
             held: VecDeque::new(),
+            skipped_to: Decree::NONE,
+            has_dropped_skipped: false,
             taking: BTreeMap::new(),
             offer: None,
             transfer: None,
@@ -94,7 +100,8 @@ impl Snapshots {
     /// The oldest snapshot that the host holds, if it holds a newer one too: the log need not go
     /// below.
     pub fn covered(&self) -> Decree {
-        let oldest = self.held.front().filter(|_| self.held.len() >= HELD_MAX);
+        let is_enough = self.held.len() >= HELD_MAX || self.has_dropped_skipped;
+        let oldest = self.held.front().filter(|_| is_enough);
         oldest.map_or(Decree::NONE, |oldest| oldest.snapshot.decree)
     }
 
@@ -409,12 +416,21 @@ impl Snapshots {
 
     /// Keeps the newest snapshots, and those that others receive. The journal begins at the oldest one. So a
     /// node whose journal is full keeps none for others: without its votes there may be no newer one.
+    /// Nor does it keep those below a snapshot to which it has skipped.
     pub fn drop_old(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
         if turn.is_in_trouble() {
             self.taking.clear();
         }
         let taken = self.taken(ordering, turn);
-        let kept_from = self.held.len().saturating_sub(HELD_MAX);
+        let holds_only_skipped = self.skipped_to > Decree::NONE && self.held() == self.skipped_to;
+        self.has_dropped_skipped =
+            holds_only_skipped && (self.has_dropped_skipped || turn.is_in_trouble());
+        let kept = if self.has_dropped_skipped {
+            1
+        } else {
+            HELD_MAX
+        };
+        let kept_from = self.held.len().saturating_sub(kept);
         let mut place = 0;
         self.held.retain(|held| {
             let decree = held.snapshot.decree;

@@ -43,6 +43,8 @@ pub(super) struct Compaction {
     /// No part has bytes of a decree below this one.
     erased_floor: u64,
     erased_at: Option<Instant>,
+    /// The floor at the start of the present erasure. Under load, the newest one never rests.
+    erasing: Option<u64>,
 }
 
 impl Compaction {
@@ -75,8 +77,11 @@ impl Compaction {
         if floor > self.erased_floor.max(1)
             && upkeep.erasable() > 0
             && upkeep.erasure.is_due(self.erased_at)
-            && erase_below(upkeep, floor)
         {
+            self.erasing.get_or_insert(floor);
+        }
+        self.erasing = self.erasing.min(Some(floor));
+        if let Some(floor) = self.erasing.take_if(|floor| erase_below(upkeep, *floor)) {
             self.erased_floor = floor;
             self.erased_at = Some(platform::now());
         }
@@ -191,18 +196,27 @@ fn check_room(upkeep: &Upkeep, first: u64) -> io::Result<()> {
     }
 }
 
-/// Copies the decrees from the floor on into a new part. Retention then deletes the old part.
-/// A part with a gap waits for its repair.
+/// Copies the decrees from the floor on into new parts, and removes the old one.
 fn copy_kept(upkeep: &Upkeep, first: u64) -> io::Result<()> {
     let shelf = &upkeep.shelf;
-    let contents = shelf.lock();
-    let held = Vec::from_iter(contents.gaps().gaps(&contents.extent(first)));
-    drop(contents);
-    let [rest] = &held[..] else { return Ok(()) };
     check_room(upkeep, first)?;
-    let copy = ShelfReader::new(Arc::clone(shelf)).copy(rest.clone(), shelf, u64::MAX)?;
-    if copy.decrees == *rest {
+    loop {
+        let contents = shelf.lock();
+        // A new part hides the rest of the old one, so the last run comes first.
+        let run = contents.gaps().gaps(&contents.extent(first)).last();
+        let has_gap = !contents.extent(first).is_empty();
+        drop(contents);
+        let Some(run) = run else {
+            // Otherwise the retention deletes it, and says so.
+            if has_gap {
+                shelf.remove(first);
+            }
+            return Ok(());
+        };
+        let copy = ShelfReader::new(Arc::clone(shelf)).copy(run.clone(), shelf, u64::MAX)?;
+        if copy.decrees != run || run.start == first {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
         shelf.take(copy)?;
     }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -285,15 +286,27 @@ async fn read(
     Ok(checked)
 }
 
+/// Nodes that were restored on one machine share their files, so such a file is replaced.
+fn truncate(path: &Path, length: usize) -> io::Result<()> {
+    if file_system::metadata(path)?.links == 1 {
+        let file = file_system::open(path, Access::Write)?;
+        return file.set_len(length as u64).and_then(|()| file.sync());
+    }
+    let mut kept = vec![0; length];
+    file_system::open(path, Access::Read)?.read_at(&mut kept, 0)?;
+    let incoming = path.with_added_extension("new");
+    file_system::remove_if_present(&incoming)?;
+    let copy = file_system::open(&incoming, Access::CreateNew)?;
+    copy.write_at(&kept, 0).and_then(|()| copy.sync())?;
+    file_system::rename_durably(&incoming, path)
+}
+
 /// Truncates the part before its corruption. First copies each later run of intact decrees into a
 /// new part.
 fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) -> io::Result<()> {
     let mut corrupt = Vec::from_iter(checked.intact.gaps(&extent));
     if let Some(damage) = checked.damaged_from {
-        // Nodes that were restored on one machine share their files, so none may truncate one.
-        let notes = file_system::metadata(&notes_path(&shelf.folder, first));
-        let is_shared = notes.is_ok_and(|it| it.links > 1);
-        let from = if is_shared { first } else { damage.decree };
+        let from = damage.decree;
         let mut reader = ShelfReader::new(Arc::clone(shelf));
         // A new part hides the rest of the old part, so copy the last run first.
         for run in checked.intact.iter().rev().filter(|run| run.end > from) {
@@ -316,16 +329,13 @@ fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) 
                 .extract_if(.., |gap| gap.start >= run.end)
                 .for_each(|gap| contents.add_gap(gap));
         }
-        if from == first && !checked.intact.contains(&first) {
+        if from == first {
             if checked.has_read_error {
                 Shelf::set_aside(&shelf.folder, first)?;
             }
             shelf.remove(first);
-        } else if from > first {
-            let notes = file_system::open(&notes_path(&shelf.folder, first), Access::Write)?;
-            notes
-                .set_len(damage.notes_bytes as u64)
-                .and_then(|()| notes.sync())?;
+        } else {
+            truncate(&notes_path(&shelf.folder, first), damage.notes_bytes)?;
             shelf.lock().set_bytes(first, None);
         }
     }

@@ -4,6 +4,7 @@
 mod disk;
 mod keeper;
 mod machine;
+mod readers;
 mod repair;
 mod retention;
 mod scene;

@@ -176,7 +176,8 @@ fn only_admins_shorten_and_lengthening_brings_nothing_back() {
         .then(set(2, short))
         .then(set(3, Limit::Forever))
         .appends(9)
-        .keeps_from(9, TINY);
+        // After a shorter retention, the last expired decree may go, too.
+        .keeps_from(10, TINY);
 }
 
 #[test]

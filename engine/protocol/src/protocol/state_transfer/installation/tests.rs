@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{EXTERNAL_PATIENCE_T0, Transfer};
 use crate::configuration::{Admission, Tuning};
-use crate::machine::{Input, SnapshotOutcome};
+use crate::machine::{Input, JournalState, SnapshotOutcome};
 use crate::message::batch::Batch;
 use crate::message::{
     Message, SignedSnapshot, Snapshot, SnapshotCertificate, SnapshotSignature, Status,
@@ -109,6 +109,49 @@ fn a_learner_that_catches_up_gets_no_certificate_of_a_later_decree() {
             node.receive(0, outdated.clone());
             assert_eq!(node.take_notes().0.sent_certificate, is_told);
         }
+    }
+}
+
+/// The log still has its next decree, but its disk may have no room for that.
+#[test]
+fn a_learner_with_a_full_journal_gets_a_snapshot_for_its_pull() {
+    let Message::SnapshotCertificate(certificate) = offer(1) else {
+        unreachable!("an offer is a certificate");
+    };
+    for journal_stuck in [false, true] {
+        let mut node = learner(false);
+        let held = SnapshotOutcome::Held(Box::new(certificate.clone()));
+        node.step(Input::Snapshot(held));
+        let status = Status {
+            journal_stuck,
+            ..Status::default()
+        };
+        node.receive(0, Message::Status(status));
+        let first = Decree(1);
+        node.receive(0, Message::Pull { first, count: 1 });
+        assert_eq!(node.take_notes().0.sent_certificate, journal_stuck);
+    }
+}
+
+#[test]
+fn a_full_journal_may_drop_all_below_an_installed_snapshot() {
+    let mut node = learner(false);
+    let certificates = [1, 2].map(|number| match offer(number) {
+        Message::SnapshotCertificate(certificate) => Box::new(certificate),
+        _ => unreachable!("an offer is a certificate"),
+    });
+    let [old, new] = certificates;
+    node.step(Input::Snapshot(SnapshotOutcome::Held(old)));
+    node.step(Input::Snapshot(SnapshotOutcome::Held(new.clone())));
+    node.step(Input::Snapshot(SnapshotOutcome::Installed(new)));
+    for (journal, number) in [(JournalState::Ok, 1), (JournalState::Full, 2)] {
+        node.step(Input::Journal(journal));
+        for _ in 0..100 {
+            node.store();
+            tick(&mut node);
+        }
+        let covered = node.replica.protocols.transfer.snapshots.covered();
+        assert_eq!(covered, snapshot(number).decree);
     }
 }
 
