@@ -6,6 +6,7 @@ import shutil
 import statistics
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,7 +16,7 @@ from support import Cluster, eventually
 from tables import Rows
 
 OPERATION_BYTES = 512
-LOAD = f"--op-bytes {OPERATION_BYTES}"
+LOAD = f"--producers 1 --op-bytes {OPERATION_BYTES}"
 SIZES = {"400 MB": 400e6, "4 GB": 4000e6}
 READERS = 32
 READING_S = 8
@@ -51,39 +52,42 @@ def order_bytes(directory: Path) -> int:
 def fill(cluster: Cluster, size: float) -> None:
     """Appends until a node's order has this size."""
     while order_bytes(cluster.path / "node-0") < size:
-        bench(cluster, f"{LOAD} --for 1s")
+        bench(cluster, f"{LOAD} --for 500ms")
 
 
 def snapshot(cluster: Cluster) -> str:
     return cluster.run("twostep cluster snapshot --cluster admin-0").strip()
 
 
-def repair(cluster: Cluster, load: str | None) -> tuple[float, int, list[dict[str, Any]]]:
-    """Returns MB a second, the node's peak MiB, and the reports of the load meanwhile."""
-    # A start would save the decrees of the journal again.
-    snapshot(cluster)
-    snapshot(cluster)
+def watch_repair(cluster: Cluster) -> tuple[float, int]:
+    """Returns MB a second, and the node's peak MiB."""
     restart(cluster, "order")
     eventually("the repair begins", lambda: figure(cluster, "repaired_bytes"))
     begun = time.monotonic()
     first = figure(cluster, "repaired_bytes")
-    reports = []
-    rate = 0.0
     mib = 0
-    while not rate or figure(cluster, "lacking"):
-        if load:
-            reports.append(bench(cluster, f"{load} --for 1s"))
-        else:
-            time.sleep(0.1)
+    while figure(cluster, "lacking"):
         mib = max(mib, heap_mib(cluster))
-        if not rate or figure(cluster, "lacking"):
-            rate = (figure(cluster, "repaired_bytes") - first) / 1e6 / (time.monotonic() - begun)
-    return rate, mib, reports
+        time.sleep(0.05)
+    return (figure(cluster, "repaired_bytes") - first) / 1e6 / (time.monotonic() - begun), mib
+
+
+def repair(cluster: Cluster, load: str | None) -> tuple[float, int, list[dict[str, Any]]]:
+    """The same, and the reports of the load meanwhile."""
+    # A start would save the decrees of the journal again.
+    snapshot(cluster)
+    snapshot(cluster)
+    reports = []
+    with ThreadPoolExecutor() as threads:
+        watched = threads.submit(watch_repair, cluster)
+        while load and not watched.done():
+            reports.append(bench(cluster, f"{load} --for 4s"))
+        return *watched.result(), reports
 
 
 def repairs(cluster: Cluster, half_peak: str) -> dict[str, float]:
     idle, mib, _ = repair(cluster, None)
-    light, _, _ = repair(cluster, "--op-bytes 100 --rate 100 --clients 1")
+    light, _, _ = repair(cluster, "--producers 1 --op-bytes 100 --rate 100")
     alone = [bench(cluster, f"{half_peak} --for 1s") for _ in range(3)]
     loaded, _, during = repair(cluster, half_peak)
     return {
