@@ -116,3 +116,18 @@ fn only_a_named_consumer_gets_the_rest_of_an_expired_decree() {
     });
     assert_eq!(read_after(port, &last), (200, String::new()));
 }
+
+#[test]
+fn a_consumer_that_has_read_all_of_an_expired_decree_is_not_overrun() {
+    let mut testnet = small_cluster();
+    let (_, port) = gateway(&mut testnet);
+    administer(&testnet, 0, "set retention=2s --yes").ok();
+    let [_, last] = append_pair(port);
+    consumers(&testnet, "client-0", &format!("set done {last}")).ok();
+    eventually("the decree has expired", || {
+        read_after(port, "oldest").1.is_empty().then_some(())
+    });
+    let (status, listed) = request(port, "GET /order/consumers", "", b"").unwrap();
+    assert_eq!(status, 200);
+    assert!(listed.contains(r#""is_overrun":false"#), "{listed}");
+}

@@ -412,3 +412,18 @@ fn requests_keep_their_pinned_bytes() {
         assert_eq!(hex::encode(request.to_bytes()), pinned.replace(' ', ""));
     }
 }
+
+#[test]
+fn an_outage_does_not_age_the_decrees_from_before_version_4() {
+    let mut order = Order::keeping(WEEK, 0);
+    let setting = order.table.head.setting.take();
+    order.table.head.unmarked = 100;
+    order.decree = 100;
+    order.append(1, 0);
+    order.table.head.setting = setting;
+    let since = |order: &Order| order.table.unmarked_share().unwrap().since.unwrap();
+    assert_eq!(since(&order).as_secs(), 993 * 86_400);
+    order.time += 30 * DAY;
+    order.append(1, 100);
+    assert_eq!(since(&order).as_secs(), 993 * 86_400);
+}
