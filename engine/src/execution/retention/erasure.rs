@@ -14,7 +14,7 @@ use crate::execution::producers::wire::Place;
 use crate::types::Decree;
 
 /// Nodes that have begun their erasure late get two more snapshots, but only this often.
-const LATE_IMAGES_EVERY: Duration = Duration::from_secs(60);
+const LATE_IMAGES_EVERY: Duration = Duration::from_secs(10);
 /// Each index from here on names the end of a decree, and no operation.
 pub(crate) const FIRST_END: u32 = 1 << 31;
 
