@@ -98,6 +98,10 @@ pub(crate) struct Ledger {
     /// This decree may be gone although it is the last expired one: admins have changed the retention
     /// since it was ordered, and no consumer stood in it.
     erased_max: u64,
+    /// The last decree from before protocol version 4. Answers do not know of deletions before it.
+    last_old: u64,
+    /// Up to `last_old`, the highest that `expired_max` has ever been.
+    old_expired_max: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -139,6 +143,10 @@ impl Ledger {
         let expired = self.slowest_holder(beyond).unwrap_or(beyond);
         self.expired_max = self.expired_max.max(expired);
         let last = self.expired_max;
+        if decided.ordered_bytes.is_some() {
+            self.last_old = self.newest();
+        }
+        self.old_expired_max = self.old_expired_max.max(last.min(self.last_old));
         let is_within = |one: &Consumer| one.place.decree == last && one.place.index < 1 << 31;
         if !self.consumers.values().any(is_within) {
             self.erased_max = self.erased_max.max(last.min(self.changed_in));
@@ -169,7 +177,9 @@ impl Ledger {
             }
             _ => {
                 let expired = newest + u64::from(newest > self.changed_in);
-                self.expired_min = self.expired_min.max(expired);
+                if newest >= self.last_old {
+                    self.expired_min = self.expired_min.max(expired);
+                }
                 (self.kept_from(limits), format!("{:?}", self.setting))
             }
         };
@@ -186,7 +196,7 @@ impl Ledger {
     /// still gets the rest of it.
     pub fn kept_from(&self, limits: OwnLimits) -> u64 {
         match self.setting {
-            Some(_) => self.expired_max.max(self.erased_max + 1),
+            Some(_) => (self.expired_max.max(self.old_expired_max)).max(self.erased_max + 1),
             None => self.kept_by_options_from(limits),
         }
     }

@@ -160,6 +160,34 @@ fn without_a_setting_each_node_keeps_what_its_options_say() {
 }
 
 #[test]
+fn answers_do_not_know_of_deletions_from_before_version_4() {
+    let old = Decided {
+        ordered_bytes: Some(1000),
+        ..Decided::default()
+    };
+    let limit = Limit::Bytes(3000);
+    let shown = Request::Show {
+        setting: Some(setting(limit)),
+        expired: 0,
+    };
+    let verdict_after = |story: &Story, newest| {
+        let mut ledger = story.ledger().unwrap();
+        let deletion = Deletion {
+            node: 0,
+            newest,
+            executed: story.0.len() as u64,
+            limits: TINY,
+        };
+        ledger.judge_deletion(deletion).unwrap();
+        let next = story.then(shown.clone()).0.pop().unwrap();
+        ledger.add(&next).err().map(|breach| breach.guarantee)
+    };
+    let story = Story::default().with(10, &old).then(set(1, limit));
+    assert_eq!(verdict_after(&story, 6), None);
+    assert_eq!(verdict_after(&story.appends(9), 12), Some(Kept));
+}
+
+#[test]
 fn only_admins_shorten_and_lengthening_brings_nothing_back() {
     let (story, short) = (Story::under(Limit::Forever).appends(9), Limit::Bytes(1000));
     let forged = |is_done| Request::Set {
