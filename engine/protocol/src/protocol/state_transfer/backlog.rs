@@ -23,7 +23,8 @@ use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::body_sources::{BURSTS, BodySources};
-use crate::protocol::state_transfer::pull::{pull, range_max};
+use crate::protocol::state_transfer::long_pulls::LongPulls;
+use crate::protocol::state_transfer::pull::range_max;
 use crate::protocol::state_transfer::sources::Sources;
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Time, Value};
@@ -91,6 +92,7 @@ impl Backlog {
         learner: &Learner,
         known: Decree,
         bodies: &BodySources,
+        pulls: &mut LongPulls,
         turn: &mut Turn<'_>,
     ) -> bool {
         if turn.now < self.burst_at {
@@ -98,7 +100,7 @@ impl Backlog {
         }
         self.burst_at = turn.now + bodies.round_trip / BURSTS;
         self.fetches_up_to = self.horizon(learner.learned(), bodies, turn.member);
-        self.pull(learner, self.fetches_up_to.min(known), bodies, turn);
+        self.pull(learner, self.fetches_up_to.min(known), bodies, pulls, turn);
         true
     }
 
@@ -198,22 +200,37 @@ impl Backlog {
     }
 
     /// Pulls the new values up to `last`, and those that are overdue.
-    fn pull(&mut self, learner: &Learner, last: Decree, bodies: &BodySources, turn: &mut Turn<'_>) {
+    fn pull(
+        &mut self,
+        learner: &Learner,
+        last: Decree,
+        bodies: &BodySources,
+        pulls: &mut LongPulls,
+        turn: &mut Turn<'_>,
+    ) {
         let (learned, (repull_at, overdue)) = (learner.learned(), self.repull);
-        self.pull_missing(self.pulled_up_to.max(learned), last, learner, turn);
-        self.pulled_up_to = self.pulled_up_to.max(last);
+        let range = range_max(turn.member);
         if repull_at <= turn.now {
-            self.pull_missing(learned, overdue, learner, turn);
+            self.for_missing(learned, overdue, range, learner, |first, count| {
+                pulls.repeat(first, count, turn)
+            });
             self.repull = (turn.now + bodies.timeout(turn.member.t0()), last);
         }
+        let above = self.pulled_up_to.max(learned);
+        self.for_missing(above, last, range, learner, |first, count| {
+            pulls.ask(first, count, turn)
+        });
+        self.pulled_up_to = self.pulled_up_to.max(last);
     }
 
-    fn pull_missing(
+    /// Calls `pull` with the first decree and the length of each range that begins with a missing value.
+    fn for_missing(
         &self,
         mut above: Decree,
         last: Decree,
+        range: u64,
         learner: &Learner,
-        turn: &mut Turn<'_>,
+        mut pull: impl FnMut(Decree, u64),
     ) {
         let is_missing = |decree: &Decree| {
             !learner.is_decided(*decree)
@@ -223,9 +240,8 @@ impl Backlog {
                     .is_none_or(|ahead| ahead.value.is_none())
         };
         while let Some(first) = (above.next().0..=last.0).map(Decree).find(is_missing) {
-            above = first.plus(range_max(turn.member) - 1).min(last);
-            let count = above.next().since(first);
-            turn.send(turn.member.learners(), &pull(first, count, turn.member));
+            above = first.plus(range - 1).min(last);
+            pull(first, above.next().since(first));
         }
     }
 }

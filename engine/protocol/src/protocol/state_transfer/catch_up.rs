@@ -368,8 +368,13 @@ impl StateTransfer {
         if !self.pull_certified(learner, ordering, turn) {
             // The values of a range would fill a slow link if they came again and again. One value
             // still shows who holds the next body, or brings the offer of a snapshot.
-            let asked = if awaits_bodies { 1 } else { count };
-            turn.send(member.learners(), &pull(learned.next(), asked, member));
+            let lacks_values = learner.lacks_values_up_to(learned.plus(count));
+            let asked = if lacks_values { count } else { 1 };
+            if learned < up_to || self.backlog.is_some() {
+                self.long_pulls.repeat(learned.next(), asked, turn);
+            } else {
+                self.long_pulls.ask(learned.next(), asked, turn);
+            }
         }
         turn.retransmitted(Retransmission::Pull);
         // The pong comes together with the values, so it delays no fetch.

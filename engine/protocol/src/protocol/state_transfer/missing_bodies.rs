@@ -27,7 +27,7 @@ impl StateTransfer {
         let missed_up_to = missed_up_to.max(learner.learned());
         self.review_backlog(learner, known, turn);
         if let Some(backlog) = &mut self.backlog
-            && !backlog.begin_burst(learner, known, &self.bodies, turn)
+            && !backlog.begin_burst(learner, known, &self.bodies, &mut self.long_pulls, turn)
         {
             return self.bodies.sources.rest();
         }

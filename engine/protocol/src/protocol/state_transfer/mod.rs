@@ -17,6 +17,7 @@ mod catch_up;
 mod certified_values;
 mod installation;
 mod live_proposals;
+mod long_pulls;
 mod missing_bodies;
 pub mod pull;
 mod refetching;
@@ -30,6 +31,7 @@ use self::backlog::Backlog;
 use self::body_sources::BodySources;
 use self::certified_values::CertifiedValues;
 use self::live_proposals::LiveProposals;
+use self::long_pulls::LongPulls;
 use self::pull::Pull;
 use self::refetching::Refetching;
 use self::snapshots::Snapshots;
@@ -39,6 +41,7 @@ use crate::types::{NodeId, Time, earlier};
 
 pub(crate) struct StateTransfer {
     pull: Pull,
+    long_pulls: LongPulls,
     backlog: Option<Backlog>,
     bodies: BodySources,
     live: LiveProposals,
@@ -57,6 +60,7 @@ impl StateTransfer {
     pub fn new(configuration: &Configuration, t0: Duration) -> StateTransfer {
         StateTransfer {
             pull: Pull::default(),
+            long_pulls: LongPulls::default(),
             backlog: None,
             bodies: BodySources::default(),
             live: LiveProposals::default(),

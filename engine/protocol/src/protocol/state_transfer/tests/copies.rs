@@ -160,3 +160,20 @@ fn a_learner_receives_each_body_above_its_snapshot_about_once() {
         assert!(scene.world.executed.0 == decrees && copies <= COPIES_MAX);
     }
 }
+
+/// The values of a range take longer than the learner waits for them.
+#[test]
+fn repeated_pulls_do_not_pile_up_on_a_slow_link() {
+    let decrees = 1000;
+    for setting in [NEAR, REGION] {
+        let mut scene = Scene::new(Setting {
+            rate: MBIT / 4,
+            body_bytes: 100,
+            ..setting
+        });
+        scene.order(decrees, 0);
+        scene.run(|world| world.executed.0 == decrees);
+        let copies = scene.world.pulled_values as f64 / (3 * decrees) as f64;
+        assert!(copies <= 3.0, "{copies:.2} copies at {:?}", setting.one_way);
+    }
+}

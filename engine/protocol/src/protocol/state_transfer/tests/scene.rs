@@ -91,6 +91,8 @@ pub struct Surroundings {
     pub executed: Decree,
     pub is_installed: bool,
     pub received_bytes: usize,
+    /// How many values the learner has asked for, from all sources together.
+    pub pulled_values: u64,
     /// The highest decree whose body the learner has asked for.
     pub fetched_up_to: Decree,
     is_live: bool,
@@ -137,6 +139,7 @@ impl Scene {
             executed: Decree::NONE,
             is_installed: false,
             received_bytes: 0,
+            pulled_values: 0,
             fetched_up_to: Decree::NONE,
             is_live: false,
             proposes_wrong_bodies: false,
@@ -343,6 +346,7 @@ impl Surroundings {
             }
             _ if !self.configuration.learners().contains(node) => {}
             Message::Pull { first, count } => {
+                self.pulled_values += u64::from(count);
                 self.answer(
                     now,
                     count as usize * 32,
