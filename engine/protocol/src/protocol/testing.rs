@@ -209,13 +209,17 @@ pub(crate) fn bare_bundle(
 
 /// The keys with which [`client`] makes tags for six nodes.
 pub(crate) fn tag_keys(scope: &Scope) -> Vec<MacKey> {
+    tag_keys_for(6, scope)
+}
+
+pub(crate) fn tag_keys_for(nodes: u8, scope: &Scope) -> Vec<MacKey> {
     let client = client();
     let id = client.public().client_id();
     let key = |node: u8| {
         let (public, node) = (identity(node).public(), NodeId(u16::from(node)));
         authenticator_key(scope, &client, &public, id, node).expect("no key is weak")
     };
-    (0..6).map(key).collect()
+    (0..nodes).map(key).collect()
 }
 
 /// A batch of these bundles: a NOOP if there are none.

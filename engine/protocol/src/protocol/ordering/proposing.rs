@@ -235,6 +235,21 @@ impl Ordering {
             return;
         }
         turn.retransmitted(Retransmission::Propose);
+        let acceptors = turn.member.acceptors();
+        if acceptors.contains(from) || batch.body().len() >= LARGE_BYTES {
+            return;
+        }
+        // The asker cannot vote, and the acceptors that lack the proposal may be no proposers.
+        let learner = self.learner.as_ref();
+        let voters = learner.map_or(NodeSet::EMPTY, |one| one.voters(decree, self.regency));
+        let silent = acceptors.minus(voters);
+        let bytes = message_bytes(batch) * silent.len() as u64;
+        if turn
+            .peers
+            .may_repeat(from, bytes, proposer.room_to_repeat() / others, turn.now)
+        {
+            turn.repeat_proposal(silent, &proposal);
+        }
     }
 
     /// The journal works again: votes for this leader's own proposals.
@@ -257,13 +272,15 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use crate::configuration::{Admission, PROTOCOL_VERSION};
+    use crate::clients::{Admins, ClientDirectory, ClientEntry};
+    use crate::configuration::{Admission, Configuration, Limits, Member, PROTOCOL_VERSION, Roles};
     use crate::machine::{Input, To};
     use crate::message::Message;
     use crate::protocol::Replica;
     use crate::protocol::testing::{
-        Effect, TestNode, bundle, client, request, setup, six, tag_keys,
+        Effect, TestNode, bundle, client, identity, request, setup, six, tag_keys, tag_keys_for,
     };
+    use crate::quorum::FaultModel;
     use crate::types::{Decree, NodeId, Party, Regency, Timestamp};
 
     #[test]
@@ -294,6 +311,63 @@ mod tests {
             assert!(node.now.since(sent_at) <= t0);
             node.now = node.now + t0 / 20;
         }
+    }
+
+    #[test]
+    fn the_question_of_a_mere_proposer_brings_silent_acceptors_a_repeat() {
+        let mut members = six(Admission::Mac).members().to_vec();
+        members[3].roles.proposer = false;
+        members.push(Member {
+            roles: Roles {
+                proposer: true,
+                acceptor: false,
+                learner: false,
+            },
+            public: identity(6).public(),
+        });
+        let limits = Limits::default();
+        let cluster =
+            Configuration::new(FaultModel::Fab, 1, members, limits, Admission::Mac, [0; 16]);
+        let clients = ClientDirectory::new([ClientEntry::new(client().public())]);
+        let cluster = cluster.and_then(|it| it.with_clients(clients, Admins::default()));
+        let cluster = Arc::new(cluster.unwrap().with_version(PROTOCOL_VERSION));
+        let replica = Replica::new(setup(&cluster, 0)).unwrap();
+        let mut node = TestNode::new(replica, |sent: &mut Vec<_>, effect| {
+            if let Effect::Send(To::Nodes(to), Message::Propose { value, .. }) = effect {
+                sent.push((*value, to));
+            }
+        });
+        let (scope, id) = (cluster.scope(), client().public().client_id());
+        let bundle = bundle(&scope, id, [request(1)], |writer| {
+            writer.finish_mac(&scope, &tag_keys_for(7, &scope));
+        });
+        let message = Message::Submit {
+            retry: false,
+            bundle: bundle.bytes(),
+        };
+        let from = Party::Client(id);
+        node.step(Input::Message { from, message });
+        node.step(Input::Tick);
+        let (value, _) = node.take_notes().0[0];
+        let (regency, decree) = (Regency(0), Decree(1));
+        for voter in [1, 2] {
+            node.receive(
+                voter,
+                Message::Accepted {
+                    regency,
+                    decree,
+                    value,
+                },
+            );
+        }
+        let mut receivers_after = |asker| {
+            let holds_body = false;
+            node.receive(asker, Message::AskProposal { decree, holds_body });
+            let sent = node.take_notes().0;
+            Vec::from_iter(sent.iter().flat_map(|(_, to)| to.iter().map(|it| it.0)))
+        };
+        assert_eq!(receivers_after(5), [5]);
+        assert_eq!(receivers_after(6), [6, 3, 4, 5]);
     }
 
     /// Node 4 did not get the first proposal. Node 3 lies: it votes to the leader only, and
