@@ -34,7 +34,7 @@ pub enum FollowError {
     },
     /// The cursor names another cluster.
     #[error(
-        "the cursor is of another cluster; one that was restored from a backup without the order has a new order, so begin again"
+        "the cursor is of another cluster; one that was restored from a backup without the order has a new order, so begin again; after a second restore, go back to a cursor within the backup"
     )]
     OtherCluster,
     /// Admins have withheld the order from this client.

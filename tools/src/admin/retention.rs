@@ -172,12 +172,20 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
         "  before: retention = {before}\n  after:  retention = {}",
         setting_in_words(next)
     );
+    let size = now.setting.and_then(|it| it.retention.bytes());
+    if let Some(bytes) = size.filter(|_| next.retention.bytes().is_none()) {
+        print_notice!(
+            "  WARNING: this removes the size of {}, so the disks may fill. To keep it, give an age and a size, as in retention=30d,{0}",
+            Retention::Bytes(bytes)
+        );
+    }
     let folder = connection.folder()?;
     let transport = folder.cluster.carrier.transport;
     let first_marked = first_decree_under(Rule::AgreedRetention, &folder).unwrap_or(1);
-    if next.may_shorten(now.setting) && now.expired + 1 < first_marked {
+    let has_unmarked = now.expired + 1 < first_marked;
+    if next.may_shorten(now.setting) && has_unmarked {
         print_notice!(
-            "  the operations from before protocol version 4, up to decree {}, count too. THIS DELETES those of them that are beyond the new retention",
+            "  the operations from before protocol version 4, up to decree {}, count too. THIS DELETES those of them that are beyond the new retention, and this command cannot tell how many",
             first_marked - 1
         );
     }
@@ -188,7 +196,7 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
     }
     connection.with_pool(async |pool| {
         if next.may_shorten(now.setting) {
-            show_loss(pool, now, next).await?;
+            show_loss(pool, now, next, has_unmarked).await?;
         }
         warn_of_own_options(
             &Survey::take(pool.client().cluster(), transport),
@@ -198,10 +206,18 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
     })
 }
 
-async fn show_loss(pool: &SessionPool, now: RetentionState, next: RetentionSetting) -> Result<()> {
+async fn show_loss(
+    pool: &SessionPool,
+    now: RetentionState,
+    next: RetentionSetting,
+    has_unmarked: bool,
+) -> Result<()> {
     let then = read_state(pool, &RetentionRequest::Preview(next)).await?;
     if then.expired <= now.expired {
-        print_notice!("  no operation goes at once, but operations may go earlier from now on");
+        let which = if has_unmarked { "later " } else { "" };
+        print_notice!(
+            "  no {which}operation goes at once, but operations may go earlier from now on"
+        );
         return Ok(());
     }
     print_notice!(

@@ -42,7 +42,7 @@ pub async fn warn_of_shared_size(
     );
     if let Some(why) = misfit(&quotas, size) {
         print_notice!(
-            "  WARNING: one client can expire the others' data, because {why}. Give each writer a quota with `twostep cluster clients add KEYS --quota SIZE`, so that their sum is below {}",
+            "  WARNING: one client can expire the others' data, because {why}. The quotas of all writers must add up to less than {}. Set one with `twostep cluster clients add KEYS --quota SIZE`; `clients list --json` has the keys",
             Retention::Bytes(size)
         );
     } else if quotas.len() > 1 {

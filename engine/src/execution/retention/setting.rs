@@ -176,7 +176,7 @@ impl FromStr for Retention {
                 Ok(Retention::Both { seconds, bytes })
             }
             _ => Err(format!(
-                "{text:?} has two limits; expected one time and one size, such as 7d,500GiB"
+                "{text:?} is not one time and one size, such as 7d,500GiB"
             )),
         }
     }
