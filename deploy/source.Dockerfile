@@ -1,6 +1,6 @@
 # Compiles the program for Linux on any machine. In the root of the repository:
 # docker build -f deploy/source.Dockerfile -t twostep .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --locked --profile dist --features abci,s3

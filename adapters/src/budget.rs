@@ -119,7 +119,7 @@ impl Account {
         let allowed = (budget - USED_BY_STREAMS.load(Relaxed).min(budget / 2)) / part;
         let moved = |used: usize| (used - self.charged).saturating_add(bytes);
         let if_fits = |used| Some(moved(used)).filter(|it| bytes < self.charged || *it <= allowed);
-        USED.fetch_update(Relaxed, Relaxed, if_fits)
+        USED.try_update(Relaxed, Relaxed, if_fits)
             .map_err(|used| Shortage(moved(used) - allowed))?;
         if let Some(Some(of_peer)) = of_peer.as_deref_mut() {
             *of_peer = moved(*of_peer);

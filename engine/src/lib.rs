@@ -141,6 +141,7 @@ pub mod order;
 #[cfg(feature = "passive")]
 pub mod passive;
 mod platform;
+mod prefixed;
 pub mod proof;
 #[cfg(feature = "store")]
 pub mod store;

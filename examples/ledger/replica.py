@@ -6,7 +6,7 @@ Copy this file, and pass your `Application` to `main`. docs/application.md expla
     GET /checkpoints/CURSOR     serves a checkpoint to a new replica
     GET any other path          reads the state, with all that was acknowledged before
 
-It needs Python 3.11, protocol version 4, and a gateway of release 0.4.0 or later.
+It needs Python 3.15, protocol version 4, and a gateway of release 0.4.0 or later.
 TWOSTEP_TOKEN may hold the gateway's token.
 """
 

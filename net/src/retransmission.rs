@@ -50,7 +50,9 @@ pub(crate) fn read(body: &[u8]) -> Option<impl Iterator<Item = MissingRange> + '
     let whole = body.len().is_multiple_of(MISSING_RANGE_BYTES)
         && body.len() <= MISSING_RANGES_MAX * MISSING_RANGE_BYTES;
     whole.then(|| {
-        body.chunks_exact(MISSING_RANGE_BYTES)
+        body.as_chunks::<MISSING_RANGE_BYTES>()
+            .0
+            .iter()
             .map(|entry| MissingRange {
                 id: read_u64(entry, 0),
                 from: read_u32(entry, 8),

@@ -1,6 +1,6 @@
 module twostep/tests/cosmos
 
-go 1.24
+go 1.27
 
 tool github.com/cometbft/cometbft/cmd/cometbft
 

@@ -1,6 +1,6 @@
 module twostep/tests/grammar
 
-go 1.24
+go 1.27
 
 require github.com/cometbft/cometbft v1.0.1
 

@@ -173,7 +173,7 @@ impl Store {
         }
         (self.state.height, self.state.hash) = (self.state.height + 1, hash);
         if self.state.height % 10 == 0 {
-            self.image = postcard::to_stdvec(&self.state).expect("a state has an image");
+            self.image = postcard::to_vec(&self.state).expect("a state has an image");
             self.snapshot = Some(Snapshot {
                 height: self.state.height.cast_unsigned(),
                 chunks: CHUNKS,

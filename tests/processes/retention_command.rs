@@ -147,8 +147,9 @@ fn a_size_for_several_writers_warns_until_their_quotas_fit_it() {
     };
     assert!(!warns("set retention=6d"));
     assert!(warns("set retention=6d,1GiB"));
-    let dropped = administer(&testnet, 0, "set retention=6d").ok().stderr;
-    assert!(dropped.contains("removes the size of 1GiB"), "{dropped}");
+    let dropped = administer(&testnet, 0, "set retention=6d");
+    let warning = &dropped.ok().stderr;
+    assert!(warning.contains("removes the size of 1GiB"), "{warning}");
     assert!(warns("set retention=6d,1GiB"));
     let listed = administer(&testnet, 0, "clients list --json").stdout;
     let clients = listed.lines().map(|it| it.parse::<Value>().unwrap());

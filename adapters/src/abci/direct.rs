@@ -122,5 +122,5 @@ pub struct Found {
 }
 
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("memory takes any message")
+    postcard::to_vec(value).expect("memory takes any message")
 }

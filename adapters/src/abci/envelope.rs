@@ -72,9 +72,10 @@ pub fn operations(mut proposal: Proposal, mut approvals: Vec<Approval>) -> Vec<B
         proposal: proposal.encode_to_vec().into(),
         approvals,
     };
-    let envelope = postcard::to_extend(&envelope, PREFIX.to_vec()).expect("memory takes it");
+    let mut encoded = PREFIX.to_vec();
+    postcard::to_extend(&envelope, &mut encoded).expect("memory takes it");
     let places = (0..if is_large { 0 } else { owed }).map(|_| Bytes::new());
-    let all = [envelope.into()].into_iter().chain(places);
+    let all = [encoded.into()].into_iter().chain(places);
     all.chain(txs).collect()
 }
 

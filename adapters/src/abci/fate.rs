@@ -31,7 +31,7 @@ pub async fn block_fate(client: &Client, height: u64) -> Result<Option<BlockFate
         offset: 0,
         length: limit.try_into().unwrap_or(u16::MAX),
     };
-    let question = postcard::to_stdvec(&question).map_err(|_| ReadError::NoAnswer)?;
+    let question = postcard::to_vec(&question).map_err(|_| ReadError::NoAnswer)?;
     let answer = client.try_read(question, Freshness::Fresh).await?;
     Ok(answer.map(|answer| {
         // A block begins with the tag of its header.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use redb::{Database, Error, ReadableDatabase, TableDefinition};
+use redb::{Database, Error, ReadableDatabase, ReadableTable, TableDefinition};
 use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
 use tracing::warn;
 use twostep_engine::__private::{metadata, remove_file, rename};
@@ -106,10 +106,14 @@ impl Index {
         let Some(first) = store.first_key(BLOCKS)? else {
             return Ok(true);
         };
-        let extent = self.database.begin_read()?.open_table(EXTENT)?.get(())?;
+        let extent = self
+            .database
+            .begin_read()?
+            .open_table(EXTENT)?
+            .get_owned(())?;
         let (mut oldest, written, written_mark) = extent
             .as_ref()
-            .map_or((first, 0, &[][..]), redb::AccessGuard::value);
+            .map_or((first, 0, &[][..]), redb::OwnedAccessGuard::value);
         // The store may have dropped or replaced the last block of each.
         let is_kept = |height, known: &[u8]| {
             Ok::<_, Error>(store.block(height)?.is_some_and(|it| mark(&it) == known))
@@ -176,7 +180,7 @@ impl Index {
         let new = Vec::from_iter(added.terms.range(range.clone()).map(|(_, height)| *height));
         // After a replaced block, the file may still have some of these heights.
         let end = new.first().map_or(height, |first| first - 1);
-        let old = table.range((term, 0)..=(term, end.max(0)))?;
+        let old = table.range_owned((term, 0)..=(term, end.max(0)))?;
         let all = old
             .map(|entry| Ok(entry?.0.value().1))
             .chain(new.into_iter().map(Ok));

@@ -233,7 +233,9 @@ impl Signers {
 impl SignedProposal {
     pub fn into_operation(mut self) -> Vec<u8> {
         self.acceptances.sort_by_key(|one| one.node);
-        postcard::to_extend(&self, PREFIX.to_vec()).expect("memory takes any proposal")
+        let mut operation = PREFIX.to_vec();
+        postcard::to_extend(&self, &mut operation).expect("memory takes any proposal");
+        operation
     }
 }
 

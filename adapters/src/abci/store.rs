@@ -6,8 +6,8 @@ use std::path::Path;
 use prost::Message;
 use prost::bytes::Bytes;
 use redb::{
-    Builder, Database, Error, OwnedAccessGuard, ReadTransaction, ReadableDatabase, ReadableTable,
-    StorageBackend, TableDefinition, WriteTransaction,
+    BackendError, Builder, Database, Error, OwnedAccessGuard, ReadTransaction, ReadableDatabase,
+    ReadableTable, StorageBackend, TableDefinition, WriteTransaction,
 };
 use tendermint_proto::v0_38::abci::{ResponseFinalizeBlock, Snapshot};
 use twostep_engine::__private::{Access, NEWER_FILE, open_file};
@@ -101,12 +101,8 @@ impl Reader {
     }
 
     pub fn key_after(&self, table: Table, key: i64) -> Result<Option<i64>, Error> {
-        let next = self
-            .0
-            .open_table(table)?
-            .range(key + 1..)?
-            .next()
-            .transpose()?;
+        let table = self.0.open_table(table)?;
+        let next = table.range(key + 1..)?.next().transpose()?;
         Ok(next.map(|(key, _)| key.value()))
     }
 
@@ -205,23 +201,26 @@ struct Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.size()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.size()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_at(out, offset)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        if self.syncs { self.file.sync() } else { Ok(()) }
+    fn sync_data(&self) -> Result<(), BackendError> {
+        if self.syncs {
+            self.file.sync()?;
+        }
+        Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_at(data, offset)?)
     }
 }

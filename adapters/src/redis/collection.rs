@@ -68,8 +68,10 @@ impl Collection {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(&Vec::from_iter(self.pairs()), self.header())
-            .expect("memory takes any pairs")
+        let mut value = self.header();
+        postcard::to_extend(&Vec::from_iter(self.pairs()), &mut value)
+            .expect("memory takes any pairs");
+        value
     }
 
     /// The length of its value in the store after these changes.
@@ -183,7 +185,8 @@ mod tests {
                     None => list.shift_remove(&name[..]),
                 };
             }
-            let value = postcard::to_extend(&Vec::from_iter(list), hash.header()).unwrap();
+            let mut value = hash.header();
+            postcard::to_extend(&Vec::from_iter(list), &mut value).unwrap();
             prop_assert_eq!(foretold, value.len());
             prop_assert_eq!(&hash.encode(), &value);
             prop_assert_eq!(Collection::decode(HASH, Some(&value)).unwrap().encode(), value);

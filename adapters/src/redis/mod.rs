@@ -50,7 +50,7 @@ use twostep_engine::client::SessionPool;
 /// A drop closes the listener. Tasks of the runtime continue to serve the open connections.
 pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: Option<Vec<u8>>) {
     let shared = Arc::new(Shared::new(sessions, password));
-    for id in 1.. {
+    for id in 1..i64::MAX {
         match listener.accept().await {
             Ok((stream, address)) => {
                 let Some(slot) = find_slot(&shared.connections, "connection") else {

@@ -45,7 +45,7 @@ impl Reads {
         freshness: Freshness,
         mut attempts: u32,
     ) -> Result<Option<Vec<u8>>, RpcError> {
-        let question = postcard::to_stdvec(&question).map_err(RpcError::internal)?;
+        let question = postcard::to_vec(&question).map_err(RpcError::internal)?;
         let (deadline, mut pause) = (self.sessions.deadline(), Duration::from_millis(1));
         loop {
             attempts -= 1;

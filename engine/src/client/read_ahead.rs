@@ -22,7 +22,7 @@ impl Share {
     /// Takes an equal part, as far as it is free.
     pub fn take(all: &Shares, wanted: usize) -> Share {
         let (equal, mut bytes) = (SHARED_BYTES / Arc::strong_count(all), 0);
-        let _ = all.fetch_update(Relaxed, Relaxed, |taken| {
+        let _ = all.try_update(Relaxed, Relaxed, |taken| {
             let free = SHARED_BYTES.saturating_sub(taken);
             bytes = equal.min(free).max(PIECE_BYTES_MAX).min(wanted);
             Some(taken + bytes)

@@ -21,6 +21,7 @@ use crate::disk::newer;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::ImageReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
+use crate::prefixed::prefixed;
 use crate::types::{Decree, Digest, Timestamp};
 
 const MAGIC: &[u8] = b"twostep state 1\n";
@@ -170,7 +171,7 @@ impl StateWriter {
             frames: 0,
             bytes: 0,
         };
-        writer.write(&postcard::to_extend(&head, MAGIC.to_vec()).map_err(io::Error::other)?)?;
+        writer.write(&prefixed(MAGIC, &head))?;
         Ok(writer)
     }
 

@@ -18,6 +18,7 @@ use super::retention::setting::AdminSignature;
 use super::settings::AgreedSettings;
 use super::usage::ClientUsage;
 use crate::clients::ClientEntry;
+use crate::prefixed::prefixed;
 
 /// No earlier request of the kind `Admin` begins with this byte.
 const TAG: u8 = b'c';
@@ -107,13 +108,13 @@ impl Signable for ClusterChange {
         // No earlier change of the clients has the number 0, and the retention has another tag.
         out.extend_from_slice(&0_u64.to_le_bytes());
         out.push(TAG);
-        postcard::to_io(self, out).expect("memory takes any change");
+        postcard::to_extend(self, out).expect("memory takes any change");
     }
 }
 
 impl ClusterRequest {
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![TAG]).expect("memory takes any request")
+        prefixed(&[TAG], self)
     }
 
     pub fn to_question(&self) -> Vec<u8> {
@@ -141,7 +142,7 @@ impl ClusterAnswer {
     pub(crate) fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
         loop {
             out.clear();
-            postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            postcard::to_extend(&self, out).expect("memory takes any answer");
             match &mut self {
                 ClusterAnswer::Usage(all) if out.len() > bytes_max && all.len() > 1 => {
                     all.truncate(all.len() / 2);

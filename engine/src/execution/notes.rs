@@ -49,7 +49,7 @@ impl Note {
     }
 
     pub fn write(&self, out: &mut Vec<u8>) {
-        postcard::to_io(self, out).expect("memory takes any note");
+        postcard::to_extend(self, out).expect("memory takes any note");
     }
 
     pub fn parse(bytes: &[u8]) -> Option<Note> {

@@ -178,7 +178,7 @@ impl SnapshotReader for TransactionImage {
             return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);
-        postcard::to_io(&head, &mut *chunk).map_err(io::Error::other)?;
+        postcard::to_extend(&head, chunk).map_err(io::Error::other)?;
         chunk.extend_from_slice(&piece);
         Ok(true)
     }

@@ -60,7 +60,7 @@ pub struct OtherTypes;
 /// # Panics
 /// If its `Serialize` fails, or writes a sequence of unknown length.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("the type has a form in postcard")
+    postcard::to_vec(value).expect("the type has a form in postcard")
 }
 
 /// Decodes a reply of the application `T`.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::notes::ExecutedDecree;
 use super::recent::{Recent, bytes_beside_body};
+use crate::prefixed::prefixed;
 use crate::types::{ClientId, Decree, Timestamp};
 
 /// A question that begins with these bytes is for the stream, not for the state machine.
@@ -91,7 +92,7 @@ pub struct PageQuestion {
 
 impl PageQuestion {
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, MARK.to_vec()).expect("numbers can be encoded")
+        prefixed(MARK, self)
     }
 
     pub fn parse(question: &[u8]) -> Option<PageQuestion> {
@@ -130,7 +131,7 @@ impl PageQuestion {
         let bytes_max = bytes_max.saturating_sub(PAGE_HEADER_BYTES).max(1);
         let may_read = !recent.clients.is_order_withheld(client);
         let page = may_read.then(|| self.page(recent, bytes_max)).flatten();
-        postcard::to_io(&page, reply).expect("memory takes any page");
+        postcard::to_extend(&page, reply).expect("memory takes any page");
     }
 
     fn page(&self, recent: &Recent, bytes_max: usize) -> Option<Page> {

@@ -27,9 +27,7 @@ pub(super) enum TableFrame {
 impl TableFrame {
     pub fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         frame.extend_from_slice(&FRAME_PREFIX);
-        postcard::to_io(self, frame)
-            .map(drop)
-            .map_err(io::Error::other)
+        postcard::to_extend(self, frame).map_err(io::Error::other)
     }
 
     /// Reads what follows the prefix. Returns None for a table of a later protocol version. Only

@@ -192,7 +192,7 @@ impl Records {
                     self.bodies.put(head.decree, batch, location);
                 }
                 self.count += 1;
-                Ok(Some(record).filter(|_| record::is_learned(kind) || !self.awaits_singles()))
+                Ok((record::is_learned(kind) || !self.awaits_singles()).then_some(record))
             }
             // A removed segment held its body.
             (Err(RecordError::NoBody), Some(head)) if head.decree <= self.pruned => Ok(None),

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::messages::TAG;
 use crate::execution::changes::Keys;
+use crate::prefixed::prefixed;
 
 pub(super) const HELD: u8 = 0x41;
 /// A client renews a question this often, and so learns that the learner is there.
@@ -43,6 +44,6 @@ pub enum Held {
 impl Held {
     pub fn to_bytes(&self, id: u64) -> Vec<u8> {
         let head = [&[TAG][..], &id.to_le_bytes(), &[HELD]].concat();
-        postcard::to_extend(self, head).expect("memory takes any question")
+        prefixed(&head, self)
     }
 }

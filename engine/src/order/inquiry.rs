@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::messages::TAG;
+use crate::prefixed::prefixed;
 
 pub(super) const INQUIRY: u8 = 0x40;
 
@@ -39,6 +40,6 @@ pub struct SnapshotReport {
 impl Inquiry {
     pub fn to_bytes(self, id: u64) -> Vec<u8> {
         let head = [&[TAG][..], &id.to_le_bytes(), &[INQUIRY]].concat();
-        postcard::to_extend(&self, head).expect("memory takes any inquiry")
+        prefixed(&head, &self)
     }
 }

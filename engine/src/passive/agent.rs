@@ -59,8 +59,7 @@ impl AgentState {
 
     /// What a memory holds.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let content =
-            postcard::to_stdvec(&(self.next, &self.last)).expect("memory takes any state");
+        let content = postcard::to_vec(&(self.next, &self.last)).expect("memory takes any state");
         [&xxh3_64(&content).to_le_bytes()[..], &content].concat()
     }
 

@@ -36,8 +36,7 @@ impl<M: Memory, C: Clock> Leader<M, C> {
         let mut lock = Lock {
             log: self.log_in("locks", name)?,
             ttl,
-            value: postcard::to_stdvec(&(ttl, self.clock.random()))
-                .expect("memory takes any numbers"),
+            value: postcard::to_vec(&(ttl, self.clock.random())).expect("memory takes any numbers"),
             entry: 0,
             valid_until: Time(0),
         };

@@ -112,7 +112,7 @@ pub(super) fn tag<'a>(
 }
 
 fn entries_of(list: &[u8]) -> impl Iterator<Item = Range<usize>> + '_ {
-    list.chunks_exact(ENTRY_BYTES).map(|entry| {
+    list.as_chunks::<ENTRY_BYTES>().0.iter().map(|entry| {
         let start = read_u32(entry, 0) as usize;
         // Both have 32 bits, so the sum cannot overflow.
         start..start + read_u32(entry, 4) as usize

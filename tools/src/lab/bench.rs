@@ -226,7 +226,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
                 let page = pages::of_load(&settings, &report, (&samples, &stages), None);
                 pages::write(&page, file)?;
             }
-            print(args, &report, &merged(own, &stages.to_json()))
+            conclude(args, &report, &merged(own, &stages.to_json()))
         });
         remove_keys(
             args,
@@ -323,7 +323,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         let page = pages::of_load(&settings, &report, (&samples, &stages), Some(&cost));
         pages::write(&page, file)?;
     }
-    print(args, &report, &own)
+    conclude(args, &report, &own)
 }
 
 /// Its report is that of the peak.
@@ -610,7 +610,7 @@ fn stop_with(interrupt: &Interrupt, stop: &StopFlag) -> Result<()> {
     Ok(())
 }
 
-fn print(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<ExitCode> {
+fn print(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<()> {
     if args.json {
         print_line!(
             "{}",
@@ -618,6 +618,12 @@ fn print(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<ExitCode
         );
     }
     print_lines(args, report_lines(report));
+    Ok(())
+}
+
+/// Prints a report that alone decides the exit status.
+fn conclude(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<ExitCode> {
+    print(args, report, more)?;
     Ok(exit_code(report.is_clean() || args.misbehave.is_some()))
 }
 

@@ -13,8 +13,8 @@ pub struct Seal(pub [u8; SEAL_BYTES]);
 impl Seal {
     pub fn of(tags: [Tag; 4]) -> Seal {
         let mut seal = Seal([0; SEAL_BYTES]);
-        for (place, tag) in seal.0.chunks_exact_mut(TAG_BYTES).zip(tags) {
-            place.copy_from_slice(&tag.0);
+        for (place, tag) in seal.0.as_chunks_mut::<TAG_BYTES>().0.iter_mut().zip(tags) {
+            *place = tag.0;
         }
         seal
     }

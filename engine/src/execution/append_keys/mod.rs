@@ -91,12 +91,12 @@ impl KeyFrame {
     pub(super) fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         let no_entries: &[Entry] = &[];
         let written = match self {
-            KeyFrame::Page(client, page) => postcard::to_io(&(MARK, client.0, page), frame),
+            KeyFrame::Page(client, page) => postcard::to_extend(&(MARK, client.0, page), frame),
             KeyFrame::Horizon(client, decree) => {
-                postcard::to_io(&(MARK, client.0, no_entries, decree.0), frame)
+                postcard::to_extend(&(MARK, client.0, no_entries, decree.0), frame)
             }
         };
-        written.map(drop).map_err(io::Error::other)
+        written.map_err(io::Error::other)
     }
 }
 

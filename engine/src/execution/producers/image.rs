@@ -32,9 +32,7 @@ enum Content {
 impl ProducerFrame {
     pub fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         frame.extend_from_slice(&FRAME_PREFIX);
-        postcard::to_io(self, frame)
-            .map(drop)
-            .map_err(io::Error::other)
+        postcard::to_extend(self, frame).map_err(io::Error::other)
     }
 }
 

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::execution::append_batch::{split_call, write_members};
 use crate::message::batch::{Request, RequestKind};
+use crate::prefixed::prefixed;
 use crate::types::{Seq, SessionId};
 
 /// No request of an admin begins with this byte.
@@ -150,7 +151,7 @@ impl NamedAppend<'_> {
 
 impl<'a> ProducerRequest<'a> {
     pub fn to_bytes(self) -> Vec<u8> {
-        postcard::to_extend(&self, vec![TAG]).expect("memory takes any request")
+        prefixed(&[TAG], &self)
     }
 
     pub fn parse(mut bytes: &'a [u8]) -> Option<ProducerRequest<'a>> {
@@ -240,9 +241,9 @@ impl<'a> ProducerAnswer<'a> {
             match self {
                 ProducerAnswer::Refused(detail @ Refusal::Quota) => {
                     let known = ProducerAnswer::Refused(Refusal::Forbidden);
-                    postcard::to_io(&(known, detail), &mut *out)
+                    postcard::to_extend(&(known, detail), out)
                 }
-                _ => postcard::to_io(&self, &mut *out),
+                _ => postcard::to_extend(&self, out),
             }
             .expect("memory takes any answer");
             match &mut self {

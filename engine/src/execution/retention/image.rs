@@ -42,9 +42,9 @@ enum Content {
 impl RetentionFrame {
     pub fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         frame.extend_from_slice(&FRAME_PREFIX);
-        postcard::to_io(&self.0, &mut *frame).map_err(io::Error::other)?;
+        postcard::to_extend(&self.0, frame).map_err(io::Error::other)?;
         if let Some(extension) = &self.1 {
-            postcard::to_io(extension, frame).map_err(io::Error::other)?;
+            postcard::to_extend(extension, frame).map_err(io::Error::other)?;
         }
         Ok(())
     }

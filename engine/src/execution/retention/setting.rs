@@ -220,7 +220,7 @@ impl Signable for RetentionChange {
         // No change of the clients has the number 0, and a skipped block has another tag.
         out.extend_from_slice(&0_u64.to_le_bytes());
         out.push(b'r');
-        postcard::to_io(self, out).expect("memory takes any change");
+        postcard::to_extend(self, out).expect("memory takes any change");
     }
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::{AdminSignature, Retention, RetentionChange, RetentionSetting};
 use crate::execution::producers::wire::Place;
+use crate::prefixed::prefixed;
 
 /// No request of an admin or a producer begins with this byte.
 const TAG: u8 = b'r';
@@ -122,7 +123,7 @@ pub enum RetentionRefusal {
 
 impl RetentionRequest {
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![TAG]).expect("memory takes any request")
+        prefixed(&[TAG], self)
     }
 
     pub fn parse(bytes: &[u8]) -> Option<RetentionRequest> {
@@ -154,9 +155,9 @@ impl RetentionAnswer {
         let size = self.retention_mut().and_then(Retention::take_size);
         loop {
             out.clear();
-            postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            postcard::to_extend(&self, out).expect("memory takes any answer");
             if let Some(size) = size {
-                postcard::to_io(&size, &mut *out).expect("memory takes any number");
+                postcard::to_extend(&size, out).expect("memory takes any number");
             }
             match &mut self {
                 RetentionAnswer::Consumers(all) if out.len() > bytes_max && all.len() > 1 => {

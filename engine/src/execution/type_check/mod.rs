@@ -66,9 +66,9 @@ pub(super) fn check<T: Serialize + DeserializeOwned>() -> Result<(), String> {
 fn try_sample<T: Serialize + DeserializeOwned>(seed: u64) -> Result<(), Stop> {
     let sample = T::deserialize(&mut Samples::new(seed, type_name::<T>()))?;
     sample.serialize(Omissions::default())?;
-    let bytes = postcard::to_stdvec(&sample).map_err(|_| Stop::Refused)?;
+    let bytes = postcard::to_vec(&sample).map_err(|_| Stop::Refused)?;
     match postcard::take_from_bytes::<T>(&bytes) {
-        Ok((_, [])) | Err(postcard::Error::SerdeDeCustom) => Ok(()),
+        Ok((_, [])) | Err(postcard::DeserializerError::Custom(_)) => Ok(()),
         _ => Err(Stop::Unreadable(
             "it writes other fields than it reads, as Serde's `skip_serializing` does".to_owned(),
         )),

@@ -15,6 +15,7 @@ use super::ports::Links;
 use super::replica_host::Host;
 use crate::node::order::PeerMessage;
 use crate::order::messages::{TAG, THROTTLED};
+use crate::prefixed::prefixed;
 use crate::types::{NodeId, NodeSet};
 
 /// The first bytes of a notice.
@@ -61,8 +62,7 @@ impl Host {
             return;
         };
         if let Some(notice) = port.notice.take() {
-            let head =
-                postcard::to_extend(&notice, NOTICE.to_vec()).expect("memory takes any notice");
+            let head = prefixed(&NOTICE, &notice);
             let me = &self.identification;
             for to in me
                 .cluster
@@ -125,7 +125,7 @@ mod tests {
             wants_snapshot: true,
             accused: vec![[7; 16]],
         };
-        let written = postcard::to_extend(&notice, NOTICE.to_vec()).unwrap();
+        let written = prefixed(&NOTICE, &notice);
         assert_eq!(
             hex::encode(written),
             format!("7e0305020101{}", "07".repeat(16))

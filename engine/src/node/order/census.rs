@@ -225,7 +225,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     let mut limiter = NoopFillLimiter::default();
     let mut changes = 0;
     let mut floors = RecentFloors::default();
-    for round in 0_u64.. {
+    for round in 0..u64::MAX {
         for heard in upkeep.order.peers.lock().heard.values_mut() {
             heard.age_rounds = heard.age_rounds.saturating_add(1);
         }

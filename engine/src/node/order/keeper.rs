@@ -184,7 +184,10 @@ impl Keeper {
             );
         }
         let part = self.part.take().map(|part| part.writer);
-        let emptied = part.and_then(|part| Some(part.decrees.start).filter(|_| !part.abandon()));
+        let emptied = part.and_then(|part| {
+            let start = part.decrees.start;
+            (!part.abandon()).then_some(start)
+        });
         self.written = self.synced;
         self.added = 0;
         let mut contents = self.shelf.lock();

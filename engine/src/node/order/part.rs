@@ -69,7 +69,7 @@ impl Record<'_> {
     pub fn write(&self, link: Option<Link>, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend([0; HEADER_BYTES]);
-        postcard::to_io(self, &mut *out).expect("memory takes any record");
+        postcard::to_extend(self, out).expect("memory takes any record");
         out.extend(link.into_iter().flat_map(Link::to_bytes).flatten());
         let (header, record) = out[start..].split_at_mut(HEADER_BYTES);
         let found = FRAMES.header(0, record);

@@ -241,7 +241,7 @@ impl Peers {
 
 fn encode(bulletin: &Bulletin, missing: NodeSet, expired: u64) -> Vec<u8> {
     let bits: u128 = missing.iter().map(|node| 1_u128 << node.0).sum();
-    postcard::to_stdvec(&(bulletin, bits, expired)).expect("memory takes any bulletin")
+    postcard::to_vec(&(bulletin, bits, expired)).expect("memory takes any bulletin")
 }
 
 /// Takes the next field, which the messages of earlier releases lack.
@@ -284,7 +284,7 @@ mod tests {
             clock: Duration::new(10, 11),
         };
         let pinned = "03 04 ac02 0205060709 01 00 01 0a0b".replace(' ', "");
-        let written = postcard::to_stdvec(&bulletin).unwrap();
+        let written = postcard::to_vec(&bulletin).unwrap();
         assert_eq!(hex::encode(&written), pinned);
         assert_eq!(
             decode(&written),

@@ -111,7 +111,7 @@ impl Server {
 }
 
 fn encoded(value: &impl serde::Serialize) -> Content {
-    Content::Bytes(postcard::to_stdvec(value).expect("memory takes any answer"))
+    Content::Bytes(postcard::to_vec(value).expect("memory takes any answer"))
 }
 
 impl Saved for History {

@@ -180,7 +180,7 @@ impl Shelf {
         };
         drop(contents);
         if rewrite == Rewrite::Always || now != *saved {
-            let bytes = postcard::to_stdvec(&now).map_err(io::Error::other)?;
+            let bytes = postcard::to_vec(&now).map_err(io::Error::other)?;
             let frame = [&*FRAME.header(0, &bytes)?, &bytes].concat();
             file_system::replace(&*DiskFolder::create(&self.folder)?, HOLDINGS_FILE, &frame)?;
             *saved = now;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::codec::BadReply;
+use crate::prefixed::prefixed;
 
 pub(super) const TAG: u8 = 8;
 /// The length of the number at the end of a ticket's key.
@@ -110,7 +111,7 @@ pub enum LeaseReply {
 impl LeaseRequest<'_> {
     /// The operation or the question.
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![TAG]).expect("memory takes any request")
+        prefixed(&[TAG], self)
     }
 }
 

@@ -181,7 +181,7 @@ impl LeaseTable {
     }
 
     fn write(&mut self, kind: u8, number: u64, value: &impl Serialize) {
-        let value = postcard::to_stdvec(value).expect("memory takes any lease");
+        let value = postcard::to_vec(value).expect("memory takes any lease");
         self.entries.put(&key(kind, number), &value);
     }
 }

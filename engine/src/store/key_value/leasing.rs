@@ -327,7 +327,7 @@ fn list<M: Map>(
 fn encode(outcome: Outcome, reply: &mut Vec<u8>) {
     match outcome {
         Ok(outcome) => {
-            postcard::to_io(&(TAG, outcome), reply).expect("memory takes any reply");
+            postcard::to_extend(&(TAG, outcome), reply).expect("memory takes any reply");
         }
         Err(error) => KeyValueReply::Error(error).encode(reply),
     }

@@ -430,7 +430,7 @@ impl<'r> Run<'r> {
         if matches!(reply, StepReply::Value(Some(value)) if before + value.len() > end) {
             return false;
         }
-        postcard::to_io(reply, &mut *self.reply).expect("memory takes any reply");
+        postcard::to_extend(reply, self.reply).expect("memory takes any reply");
         let fits = self.reply.len() <= end;
         if !fits {
             self.reply.truncate(before);

@@ -224,7 +224,7 @@ impl<'a> Step<'a> {
 
     /// Appends it to a transaction.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        postcard::to_io(self, out).expect("memory takes any step");
+        postcard::to_extend(self, out).expect("memory takes any step");
     }
 }
 

@@ -44,7 +44,7 @@ fn the_bytes_are_pinned() {
         Action::Count,
         Action::Keys(2),
     ];
-    let bytes = postcard::to_stdvec(&actions).unwrap();
+    let bytes = postcard::to_vec(&actions).unwrap();
     assert_eq!(
         hex::encode(bytes),
         "00010176010902030104000502090603090708090a000b0c02"

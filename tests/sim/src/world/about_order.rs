@@ -179,7 +179,7 @@ fn false_notice(bytes: &[u8], clients: Vec<[u8; 16]>, random: &mut Random) -> Op
     (told.wants_snapshot, told.accused) = (true, clients);
     random
         .chance(900)
-        .then(|| postcard::to_stdvec(&told).expect("memory takes any notice"))
+        .then(|| postcard::to_vec(&told).expect("memory takes any notice"))
 }
 
 fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
@@ -207,5 +207,5 @@ fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
         4 => (holdings.end, told.clock) = (0, Duration::MAX),
         _ => return None,
     }
-    Some(postcard::to_stdvec(&told).expect("memory takes any bulletin"))
+    Some(postcard::to_vec(&told).expect("memory takes any bulletin"))
 }

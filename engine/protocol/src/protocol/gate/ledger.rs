@@ -105,7 +105,7 @@ impl Ledger {
         }
         // Usages may come a few ticks after their decrees. Those of a snapshot never come.
         let since = self.unmetered_since.unwrap_or(now);
-        self.unmetered_since = Some(since).filter(|_| executed > self.metered);
+        self.unmetered_since = (executed > self.metered).then_some(since);
         if self.unmetered_since.is_some() && now.since(since) >= member.t0() / 8 {
             self.metered = executed;
             proposer.set_default_credit(None);

@@ -55,7 +55,7 @@ impl RegencyChange {
 
     /// A proposer that does not learn, or is behind, asks the learners what is settled.
     pub fn ask_learners(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        let common = Some(self.common()).filter(|_| ordering.answers_questions());
+        let common = ordering.answers_questions().then(|| self.common());
         let Some(suspicion) = &mut self.suspicion else {
             return;
         };

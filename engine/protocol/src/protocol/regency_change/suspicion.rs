@@ -326,7 +326,9 @@ impl RegencyChange {
         let own = Measured {
             leader,
             trips,
-            executed: Some(ordering.execution.executed).filter(|_| ordering.answers_questions()),
+            executed: ordering
+                .answers_questions()
+                .then_some(ordering.execution.executed),
             common,
         };
         let slow = suspicion.is_slow(ordering.regency, own, turn);

@@ -212,13 +212,13 @@ impl Backlog {
         let range = range_max(turn.member);
         if repull_at <= turn.now {
             self.for_missing(learned, overdue, range, learner, |first, count| {
-                pulls.repeat(first, count, turn)
+                pulls.repeat(first, count, turn);
             });
             self.repull = (turn.now + bodies.timeout(turn.member.t0()), last);
         }
         let above = self.pulled_up_to.max(learned);
         self.for_missing(above, last, range, learner, |first, count| {
-            pulls.ask(first, count, turn)
+            pulls.ask(first, count, turn);
         });
         self.pulled_up_to = self.pulled_up_to.max(last);
     }

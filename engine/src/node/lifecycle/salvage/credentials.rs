@@ -60,7 +60,7 @@ pub(super) fn witness_body(
     let key = identity.signing();
     let signed = key.sign(&epoch.scope(), Party::Node(node), Entries(entries));
     let signature = signed.signed().signature;
-    postcard::to_stdvec(&WitnessBody { signature, plan }).expect("these types have a form")
+    postcard::to_vec(&WitnessBody { signature, plan }).expect("these types have a form")
 }
 
 impl Credentials {

@@ -20,6 +20,7 @@ use crate::disk::frame::FrameCodec;
 use crate::disk::newer;
 use crate::message::batch::Batch;
 use crate::node::lifecycle::backup::TAIL_FILE;
+use crate::prefixed::prefixed;
 use crate::types::{Digest, Value};
 
 const FORMAT: &[u8; 15] = b"twostep tail 1\n";
@@ -89,7 +90,7 @@ pub(super) struct Tail {
 
 /// The digest of a tail's entries after one more.
 fn entries_with(before: Digest, entry: &Entry) -> io::Result<Digest> {
-    let bytes = postcard::to_extend(entry, before.0.to_vec()).map_err(io::Error::other)?;
+    let bytes = prefixed(&before.0, entry);
     Ok(digest_unscoped(Context::State, &bytes))
 }
 
@@ -185,7 +186,7 @@ impl TailWriter {
 
     pub fn add(&mut self, entry: Entry, body: &[u8]) -> io::Result<()> {
         self.entries = entries_with(self.entries, &entry)?;
-        let mut frame = postcard::to_stdvec(&entry).map_err(io::Error::other)?;
+        let mut frame = postcard::to_vec(&entry).map_err(io::Error::other)?;
         frame.extend_from_slice(body);
         self.unwritten.extend_from_slice(&FRAMES.header(0, &frame)?);
         self.unwritten.append(&mut frame);

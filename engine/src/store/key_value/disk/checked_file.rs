@@ -17,7 +17,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::disk::aside::{aside_name, is_read_error, naming, set_aside};
@@ -239,12 +239,13 @@ impl CheckedFile {
     }
 }
 
-impl StorageBackend for CheckedFile {
-    fn len(&self) -> io::Result<u64> {
+/// What the database does with its file.
+impl CheckedFile {
+    pub fn len(&self) -> io::Result<u64> {
         Ok(self.blocks_of(0, 0)?.len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    pub fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let blocks = self.blocks_of(offset, out.len())?;
         for (number, from, piece) in pieces(offset, out.len()) {
             let out = &mut out[piece];
@@ -259,7 +260,7 @@ impl StorageBackend for CheckedFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    pub fn set_len(&self, len: u64) -> io::Result<()> {
         let mut blocks = self.blocks.write().unwrap_or_else(PoisonError::into_inner);
         let count = usize::try_from(len.div_ceil(BLOCK_BYTES as u64));
         let count = count.map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -280,7 +281,7 @@ impl StorageBackend for CheckedFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    pub fn sync_data(&self) -> io::Result<()> {
         self.check_open()?;
         if self.is_as_opened.load(Ordering::Acquire) {
             return Ok(());
@@ -288,7 +289,7 @@ impl StorageBackend for CheckedFile {
         self.sync_blocks(&*self.blocks_of(0, 0)?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let blocks = self.blocks_of(offset, data.len())?;
         for (number, from, piece) in pieces(offset, data.len()) {
             let data = &data[piece];
@@ -310,24 +311,24 @@ impl StorageBackend for CheckedFile {
 pub(super) struct SharedFile(pub Arc<CheckedFile>);
 
 impl StorageBackend for SharedFile {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, data)?)
     }
 }
 

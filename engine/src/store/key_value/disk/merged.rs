@@ -26,7 +26,7 @@ pub(super) struct Merged {
 
 impl Merged {
     pub fn new(committed: &Committed, layers: Vec<Arc<Waiting>>) -> io::Result<Merged> {
-        let mut stored = committed.range_owned::<Bytes>(..).map_err(io_error)?;
+        let mut stored = committed.range_owned(..).map_err(io_error)?;
         Ok(Merged {
             next: next_of(&mut stored)?,
             stored,

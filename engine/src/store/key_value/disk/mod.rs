@@ -387,12 +387,7 @@ impl Map for DiskKeyValue {
         let mut key = key.to_vec();
         loop {
             let above = (Bound::Excluded(&key[..]), Bound::Unbounded);
-            let stored = next_of(
-                &mut self
-                    .committed
-                    .range_owned::<&[u8]>(above)
-                    .map_err(io_error)?,
-            )?;
+            let stored = next_of(&mut self.committed.range_owned(above).map_err(io_error)?)?;
             let stored = stored.as_ref().map(|(key, _)| key.value());
             let changed = self.layers().filter_map(|changes| changes.key_after(&key));
             let Some(next) = changed.chain(stored).min() else {

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use redb::{ReadableDatabase, TableError};
+use redb::{ReadableDatabase, ReadableTable, TableError};
 
 use super::checked_file::{CheckedFile, SCRUBBED_BYTES};
 use super::tables::{KEPT, KEYS};
@@ -102,7 +102,7 @@ fn read_keys(database: &redb::Database, after: Bound<&[u8]>) -> io::Result<Table
     let transaction = database.begin_read().map_err(io_error)?;
     let table = transaction.open_table(KEYS).map_err(io_error)?;
     let mut bytes = 0;
-    for entry in (table.range::<&[u8]>((after, Bound::Unbounded))).map_err(io_error)? {
+    for entry in (table.range((after, Bound::Unbounded))).map_err(io_error)? {
         let (key, value) = entry.map_err(io_error)?;
         bytes += key.value().len() + value.value().len();
         if bytes >= SCRUBBED_BYTES {

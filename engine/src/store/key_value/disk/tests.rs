@@ -194,7 +194,7 @@ fn both_stores_have_the_same_large_image_while_execution_goes_on() {
 fn both_stores_refuse_an_image_whose_keys_do_not_ascend() {
     let folder = MemoryFolder::new();
     let (mut memory, mut disk) = (KeyValue::new(), small(&*folder, 0));
-    for keys in [[b'b', b'a'], [b'a', b'a']] {
+    for keys in [*b"ba", *b"aa"] {
         let mut image = b"kv 2\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0".to_vec();
         for key in keys {
             image.extend([1, 0, key, 0, 0, 0, 0]);

@@ -117,7 +117,7 @@ impl World<'_> {
             own.changes += 1;
             let bytes = *own.random.pick(&[1, 100, 300, 1000, 3000, 10_000]);
             let is_removed = changes > 0 && own.random.chance(150);
-            self.set_quota(place, Some(bytes).filter(|_| !is_removed));
+            self.set_quota(place, (!is_removed).then_some(bytes));
         }
     }
 

@@ -175,7 +175,7 @@ fn altered(body: &[u8], cluster: &Configuration) -> Option<Batch> {
 fn write_tail(backup: &Path, entries: &[(Entry, Vec<u8>)]) -> Outcome {
     let mut bytes = b"twostep tail 1\n".to_vec();
     for (entry, body) in entries {
-        let frame = [&postcard::to_stdvec(entry)?[..], body].concat();
+        let frame = [&postcard::to_vec(entry)?[..], body].concat();
         bytes.extend(u32::try_from(frame.len())?.to_le_bytes());
         bytes.extend(xxh3_64(&frame).to_le_bytes());
         bytes.extend(frame);
