@@ -12,7 +12,6 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::StateTransfer;
 use crate::protocol::state_transfer::certified_values::CertifiedValues;
-use crate::protocol::state_transfer::live_proposals::LiveProposals;
 use crate::protocol::state_transfer::pull::{PULL_MAX, Pull, has_ended, known, pull, range_max};
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::ReceivedProposal;
@@ -334,7 +333,7 @@ impl StateTransfer {
         if closed {
             self.pull = Pull::default();
             if !lacks_plan(ordering) {
-                self.live = LiveProposals::default();
+                self.live.on_closed(learned, turn.member);
             }
         } else if self.pull.at.is_none() || progressed {
             self.pull.at = Some(now + self.pull_wait(0, ordering, turn));

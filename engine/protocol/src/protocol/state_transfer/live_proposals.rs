@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a proposal comes above the learner's window or before its plan, or is certified already | the learner keeps its body until it needs it |
 //! | a kept body is wrong | it drops all of them, and keeps none until the gap is closed and it holds the plan |
+//! | the gap is closed | it drops those above its window |
 //! | a decided decree lacks its body | it pings the leader, because votes overtake a proposal on a slow link |
 //! | the pong comes | the proposal is missed, so the learner fetches the body |
 //! | no pong comes, and the learner has fetched nothing for a while | the same, unless the proposals have kept up meanwhile |
@@ -118,6 +119,18 @@ impl LiveProposals {
             }
         }
         !self.has_lied
+    }
+
+    /// The gap is closed, as far as the learner knows. Proposals come before the news of their
+    /// decisions, so it may still need the bodies in its window.
+    pub fn on_closed(&mut self, learned: Decree, member: &Member) {
+        let mut kept = std::mem::take(&mut self.kept);
+        kept.retain(|decree, _| learned < *decree && *decree <= learned.plus(member.window()));
+        *self = LiveProposals {
+            kept_bytes: kept.values().map(Kept::bytes).sum(),
+            kept,
+            ..LiveProposals::default()
+        };
     }
 
     /// The highest decree whose proposal will not come any more. `known` is decided.
