@@ -86,7 +86,7 @@ class Restarts(unittest.TestCase):
                 chain.wait_ready()
                 # Otherwise the next restart could end the last node that holds one of them.
                 accepted = [one.accepted for one in accounts]
-                eventually("those so far are executed", lambda: all(map(int.__ge__, sequences(), accepted)))
+                eventually("those so far are executed", lambda: all(map(int.__ge__, sequences(), accepted, strict=True)))
 
             under_load(lambda: time.sleep(3))
             under_load(lambda: [restart(f"app-{node}") for node in NODES])
