@@ -212,13 +212,22 @@ impl Ordering {
         let Some(batch) = proposer.sent(decree) else {
             return;
         };
-        let bytes = if holds_body {
+        let acceptors = turn.member.acceptors();
+        let silent = if acceptors.contains(from) || batch.body().len() >= LARGE_BYTES {
+            NodeSet::EMPTY
+        } else {
+            // The asker cannot vote, and the acceptors that lack the proposal may be no proposers.
+            let learner = self.learner.as_ref();
+            acceptors.minus(learner.map_or(NodeSet::EMPTY, |one| one.voters(decree, self.regency)))
+        };
+        let for_asker = if holds_body {
             HEADER_BYTES
         } else {
             message_bytes(batch)
         };
+        let bytes = for_asker + message_bytes(batch) * silent.len() as u64;
         // All other acceptors may ask. What is too much for the links follows with the next question.
-        let others = turn.member.acceptors().len().max(2) as u64 - 1;
+        let others = acceptors.len().max(2) as u64 - 1;
         if !turn
             .peers
             .may_repeat(from, bytes, proposer.room_to_repeat() / others, turn.now)
@@ -235,19 +244,7 @@ impl Ordering {
             return;
         }
         turn.retransmitted(Retransmission::Propose);
-        let acceptors = turn.member.acceptors();
-        if acceptors.contains(from) || batch.body().len() >= LARGE_BYTES {
-            return;
-        }
-        // The asker cannot vote, and the acceptors that lack the proposal may be no proposers.
-        let learner = self.learner.as_ref();
-        let voters = learner.map_or(NodeSet::EMPTY, |one| one.voters(decree, self.regency));
-        let silent = acceptors.minus(voters);
-        let bytes = message_bytes(batch) * silent.len() as u64;
-        if turn
-            .peers
-            .may_repeat(from, bytes, proposer.room_to_repeat() / others, turn.now)
-        {
+        if !silent.is_empty() {
             turn.repeat_proposal(silent, &proposal);
         }
     }

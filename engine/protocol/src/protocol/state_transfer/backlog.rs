@@ -211,8 +211,9 @@ impl Backlog {
         let (learned, (repull_at, overdue)) = (learner.learned(), self.repull);
         let range = range_max(turn.member);
         if repull_at <= turn.now {
+            let owing = pulls.owing(turn);
             self.for_missing(learned, overdue, range, learner, |first, count| {
-                pulls.repeat(first, count, turn);
+                pulls.repeat(first, count, owing, turn);
             });
             self.repull = (turn.now + bodies.timeout(turn.member.t0()), last);
         }

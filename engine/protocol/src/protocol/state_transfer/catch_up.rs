@@ -370,7 +370,8 @@ impl StateTransfer {
             let lacks_values = learner.lacks_values_up_to(learned.plus(count));
             let asked = if lacks_values { count } else { 1 };
             if learned < up_to || self.backlog.is_some() {
-                self.long_pulls.repeat(learned.next(), asked, turn);
+                let owing = self.long_pulls.owing(turn);
+                self.long_pulls.repeat(learned.next(), asked, owing, turn);
             } else {
                 self.long_pulls.ask(learned.next(), asked, turn);
             }

@@ -23,13 +23,25 @@ impl LongPulls {
         self.send(turn.member.learners(), first, count, turn);
     }
 
-    /// Asks again. A learner whose last long answer may be on its way is asked for only one value.
-    pub fn repeat(&mut self, first: Decree, count: u64, turn: &mut Turn<'_>) {
-        let is_owed = |(node, at): &(&NodeId, &Time)| {
-            count > SHORT_MAX && turn.peers.in_flight.answered(**node) <= Some(**at)
+    /// The learners whose last long answer may be on its way.
+    pub fn owing(&self, turn: &Turn<'_>) -> NodeSet {
+        let is_owed =
+            |(node, at): &(&NodeId, &Time)| turn.peers.in_flight.answered(**node) <= Some(**at);
+        self.sent_at
+            .iter()
+            .filter(is_owed)
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
+    /// Asks again. Those that were [`owing`](Self::owing) before this round of repeats are asked for
+    /// only one value of a long range.
+    pub fn repeat(&mut self, first: Decree, count: u64, owing: NodeSet, turn: &mut Turn<'_>) {
+        let owing = if count > SHORT_MAX {
+            owing
+        } else {
+            NodeSet::EMPTY
         };
-        let owing = self.sent_at.iter().filter(is_owed).map(|(node, _)| *node);
-        let owing = NodeSet::from_iter(owing);
         self.send(turn.member.learners().minus(owing), first, count, turn);
         if !owing.is_empty() {
             turn.send(owing, &pull(first, 1, turn.member));
