@@ -172,6 +172,7 @@ fn main() -> ExitCode {
         }
         _ => ExitCode::FAILURE,
     };
+    allocator::return_free_memory_soon();
     match what {
         // The programs of users would inherit the restriction.
         What::Recipe(_) | What::LockKeeper(_) | What::Passive(_) => {}
