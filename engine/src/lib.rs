@@ -141,8 +141,8 @@ pub mod order;
 #[cfg(feature = "passive")]
 pub mod passive;
 mod platform;
-mod prefixed;
 pub mod proof;
+mod serialization;
 #[cfg(feature = "store")]
 pub mod store;
 mod wall_clock;

@@ -21,7 +21,7 @@ use crate::disk::newer;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::ImageReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 use crate::types::{Decree, Digest, Timestamp};
 
 const MAGIC: &[u8] = b"twostep state 1\n";

@@ -18,7 +18,7 @@ use super::retention::setting::AdminSignature;
 use super::settings::AgreedSettings;
 use super::usage::ClientUsage;
 use crate::clients::ClientEntry;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 
 /// No earlier request of the kind `Admin` begins with this byte.
 const TAG: u8 = b'c';

@@ -21,6 +21,7 @@ use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::execution::table_frame::{self, TableFrame};
 use crate::execution::usage::UsageTable;
 use crate::message::part::Part;
+use crate::serialization::malformed_frame;
 use crate::types::{ClientId, SessionId, Timestamp};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -140,7 +141,7 @@ impl OpenTransactions {
             return self.keys.feed(page);
         }
         let ((client, decree, index, deadline), bytes) =
-            postcard::take_from_bytes(frame).map_err(io::Error::other)?;
+            postcard::take_from_bytes(frame).map_err(malformed_frame)?;
         self.append(
             (ClientId(client), SessionId::new(decree, index)),
             Timestamp(deadline),

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::notes::ExecutedDecree;
 use super::recent::{Recent, bytes_beside_body};
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 use crate::types::{ClientId, Decree, Timestamp};
 
 /// A question that begins with these bytes is for the stream, not for the state machine.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::AgreedSettings;
 use super::usage::UsageFrame;
+use crate::serialization::malformed_frame;
 
 /// Clients of earlier releases skip such a frame, as they skip those of producers.
 pub(super) const FRAME_PREFIX: [u8; 33] = {
@@ -39,6 +40,6 @@ impl TableFrame {
         }
         postcard::from_bytes(bytes)
             .map(Some)
-            .map_err(io::Error::other)
+            .map_err(malformed_frame)
     }
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::messages::TAG;
 use crate::execution::changes::Keys;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 
 pub(super) const HELD: u8 = 0x41;
 /// A client renews a question this often, and so learns that the learner is there.

@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::messages::TAG;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 
 pub(super) const INQUIRY: u8 = 0x40;
 

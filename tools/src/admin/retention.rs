@@ -175,7 +175,7 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
     let size = now.setting.and_then(|it| it.retention.bytes());
     if let Some(bytes) = size.filter(|_| next.retention.bytes().is_none()) {
         print_notice!(
-            "  WARNING: this removes the size of {}, so the disks may fill. To keep it, give an age and a size, as in retention=30d,{0}",
+            "  WARNING: this removes the size of {}, so the disks may fill. To keep it, give an age and a size, as in retention=AGE,{0}",
             Retention::Bytes(bytes)
         );
     }

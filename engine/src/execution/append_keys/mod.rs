@@ -24,6 +24,7 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use twostep_protocol::__private::Rule;
 
+use crate::serialization::malformed_frame;
 use crate::types::{ClientId, Decree, Timestamp};
 
 const LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -314,11 +315,11 @@ impl AppendKeys {
     /// Takes what follows the mark in a frame.
     pub(super) fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
         let ((client, page), rest): ((_, Vec<Entry>), _) =
-            postcard::take_from_bytes(frame).map_err(io::Error::other)?;
+            postcard::take_from_bytes(frame).map_err(malformed_frame)?;
         let client = ClientId(client);
         match page.len() {
             0 => {
-                let horizon = postcard::from_bytes(rest).map_err(io::Error::other)?;
+                let horizon = postcard::from_bytes(rest).map_err(malformed_frame)?;
                 self.horizons.insert(client, Decree(horizon));
             }
             1..=PAGE_KEYS => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{NamedProducer, ProducerTable};
+use crate::serialization::malformed_frame;
 use crate::types::ClientId;
 
 /// Clients of earlier releases read snapshots, too. They take this for an empty page of keys, of a
@@ -54,7 +55,7 @@ impl ProducerTable {
 
     /// Takes what follows the prefix in a frame.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
-        let frame: ProducerFrame = postcard::from_bytes(frame).map_err(io::Error::other)?;
+        let frame: ProducerFrame = postcard::from_bytes(frame).map_err(malformed_frame)?;
         let own = self.clients.entry(ClientId(frame.client)).or_default();
         match frame.content {
             Content::Name(name, producer) => {

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::execution::append_batch::{split_call, write_members};
 use crate::message::batch::{Request, RequestKind};
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 use crate::types::{Seq, SessionId};
 
 /// No request of an admin begins with this byte.

@@ -13,6 +13,7 @@ use super::erasure::Erasure;
 use super::marks::Mark;
 use super::wire::ConsumerId;
 use super::{Head, RetentionTable};
+use crate::serialization::malformed_frame;
 
 /// Clients of earlier releases skip such a frame, as they skip those of producers.
 pub(crate) const FRAME_PREFIX: [u8; 33] = {
@@ -87,13 +88,13 @@ impl RetentionTable {
 
     /// Takes what follows the prefix in a frame.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
-        let (content, rest) = postcard::take_from_bytes(frame).map_err(io::Error::other)?;
+        let (content, rest) = postcard::take_from_bytes(frame).map_err(malformed_frame)?;
         match content {
             Content::Head(head) => self.head = *head,
             Content::Consumer(id, consumer) => self.consumers.insert(id, consumer),
         }
         if !rest.is_empty() {
-            self.extend(postcard::from_bytes(rest).map_err(io::Error::other)?);
+            self.extend(postcard::from_bytes(rest).map_err(malformed_frame)?);
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::{AdminSignature, Retention, RetentionChange, RetentionSetting};
 use crate::execution::producers::wire::Place;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 
 /// No request of an admin or a producer begins with this byte.
 const TAG: u8 = b'r';

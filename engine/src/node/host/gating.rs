@@ -15,7 +15,7 @@ use super::ports::Links;
 use super::replica_host::Host;
 use crate::node::order::PeerMessage;
 use crate::order::messages::{TAG, THROTTLED};
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 use crate::types::{NodeId, NodeSet};
 
 /// The first bytes of a notice.

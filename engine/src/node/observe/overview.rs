@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
+use super::appends::status_json;
 use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
 use super::status::NodeStatus;
@@ -19,7 +20,12 @@ pub struct Overview<'a> {
     pub findings: Vec<Finding>,
     pub nodes: Vec<Row<'a>>,
     /// The status that speaks for all: the one with the median regency.
+    #[serde(serialize_with = "as_status_json")]
     pub witness: Option<&'a NodeStatus>,
+}
+
+fn as_status_json<S: Serializer>(status: &Option<&NodeStatus>, to: S) -> Result<S::Ok, S::Error> {
+    status.map(status_json).serialize(to)
 }
 
 #[derive(Serialize)]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::codec::BadReply;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 
 pub(super) const TAG: u8 = 8;
 /// The length of the number at the end of a ticket's key.

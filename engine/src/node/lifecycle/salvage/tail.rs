@@ -20,7 +20,7 @@ use crate::disk::frame::FrameCodec;
 use crate::disk::newer;
 use crate::message::batch::Batch;
 use crate::node::lifecycle::backup::TAIL_FILE;
-use crate::prefixed::prefixed;
+use crate::serialization::prefixed;
 use crate::types::{Digest, Value};
 
 const FORMAT: &[u8; 15] = b"twostep tail 1\n";
