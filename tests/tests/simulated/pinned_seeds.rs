@@ -3,7 +3,6 @@
 
 mod plain;
 mod progress;
-mod storage;
 
 use twostep_engine::__private::record_marks;
 use twostep_sim::__private::draw_mixed;

@@ -115,6 +115,21 @@ fn the_copy_of_a_diverged_learner_is_judged_while_it_executes_again() {
 }
 
 #[test]
+fn the_order_of_version_1_need_not_be_on_disk() {
+    let owed_from = |version| {
+        let mut scenario = scenario(UNIT_NS);
+        scenario.version = version;
+        let mut world = World::new(scenario, 1, &Honest, false);
+        order(&mut world, 10);
+        // No retention allows this learner to give up the first decrees.
+        world.nodes[NODE].kill();
+        world.nodes[NODE].last_holdings.floor = 5;
+        world.owed_by_all_from()
+    };
+    assert_eq!([owed_from(1), owed_from(2)], [5, 1]);
+}
+
+#[test]
 fn an_external_state_gets_the_time_to_replay_a_long_order() {
     let mut scenario = scenario(UNIT_NS);
     scenario.limits = limits(4, 2, 64);

@@ -82,17 +82,6 @@ fn a_learner_is_offered_the_snapshot_that_it_already_fetches() {
     );
 }
 
-/// The certificate may lack just its signature, and then the window never moves again.
-#[test]
-#[ignore = "in .ci/run"]
-fn a_learner_signs_the_checkpoint_of_the_snapshot_that_it_installs() {
-    is_clean_and_marks(
-        &changing_cluster(),
-        7_204_044,
-        "checkpoint of an installed snapshot signed",
-    );
-}
-
 /// The node comes back without its disk, and knows no address of the cluster.
 #[test]
 #[ignore = "in .ci/run"]

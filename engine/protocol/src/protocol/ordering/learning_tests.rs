@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::replies_in_full;
 use crate::configuration::{Admission, Limits};
 use crate::machine::{Input, Machine, Record, Replies, SnapshotOutcome, To};
+use crate::marks::record_marks;
 use crate::message::Ending;
 use crate::message::batch::Batch;
 use crate::message::wire::{Bounds, encode};
@@ -240,6 +241,15 @@ fn learner_of_eight() -> TestNode<Vec<u64>> {
     ordering.execution.restart_at(Decree(8));
     ordering.execution.recorded = Decree(8);
     node
+}
+
+/// The certificate may lack just its signature, and then the window never moves again.
+#[test]
+fn a_learner_signs_the_checkpoint_of_the_snapshot_that_it_installs() {
+    let mut node = learner_of_eight();
+    let (_, marks) = record_marks(|| node.step(installed(12)));
+    assert_eq!(marks.times("checkpoint of an installed snapshot signed"), 1);
+    assert_eq!(node.recorder.notes, [12]);
 }
 
 /// The window is full. If another learner is gone, it moves only with the checkpoint of this one.
