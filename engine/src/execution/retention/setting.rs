@@ -36,7 +36,7 @@ pub enum Retention {
     /// Until later operations count this much.
     Bytes(u64),
     /// Until either limit is passed. Programs of release 0.4.0 cannot read this variant, so answers and
-    /// snapshots [split it](Retention::take_size).
+    /// snapshots split it.
     Both {
         seconds: u64,
         bytes: u64,
