@@ -88,7 +88,7 @@ class Ledger:
         return insist(self.gateway, "POST", "/order/batch", batch, key)["last"]
 
     def sql(self, statement: str, mode: str = "ro") -> list[Any]:
-        with contextlib.closing(sqlite3.connect(f"file:{self.folder}/state.db?mode={mode}", PATIENCE_S, uri=True)) as db, db:
+        with contextlib.closing(sqlite3.connect(f"file:{self.folder}/state.db?mode={mode}", timeout=PATIENCE_S, uri=True)) as db, db:
             return db.execute(statement).fetchall()
 
     def checkpoints(self) -> dict[str, str]:
