@@ -6,6 +6,7 @@ Copy this file, and pass your `Application` to `main`. docs/application.md expla
     GET /checkpoints/CURSOR     serves a checkpoint to a new replica
     GET any other path          reads the state, with all that was acknowledged before
 
+It is one file, so that you upgrade by replacing it. Each section below has one job.
 It needs Python 3.15, protocol version 4, and a gateway of release 0.4.0 or later.
 TWOSTEP_TOKEN may hold the gateway's token.
 """
@@ -13,6 +14,7 @@ TWOSTEP_TOKEN may hold the gateway's token.
 import argparse
 import base64
 import codecs
+import copy
 import fcntl
 import hashlib
 import itertools
@@ -26,7 +28,7 @@ import sqlite3
 import sys
 import threading
 import time
-from collections import Counter
+from collections import UserDict, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -38,10 +40,19 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.parse import quote, unquote
 from urllib.request import Request, urlopen
+from weakref import WeakSet, WeakValueDictionary
 
-# These two decide which operations run, so they must be equal at all replicas.
+# These decide which operations run, so they must be equal at all replicas.
 OPERATION_BYTES_MAX = 65_536
 NESTING_MAX = 16
+RESULT_NESTING_MAX = 200
+REPLY_BYTES_MAX = 16 << 20
+# SQLite stores no row above 10**9 bytes. Only this bounds a reply under rules 1.
+STORED_REPLY_BYTES_MAX = 10**9 - 2 * OPERATION_BYTES_MAX
+
+# Rules 1 are those of release 0.4.0. They hold until an operation activates rules 2.
+NEWEST_RULES = 2
+OLD_RULES = "under rules 1, any client can lock a caller out; see --operator"
 
 CHECKPOINTS_KEPT = 4
 CONNECTIONS_MAX = 256
@@ -62,11 +73,35 @@ OWN_SCHEMA = f"""
     create table replica_calls (caller text primary key, number integer, digest text, reply text);
     insert into replica_position values ('{BEGINNING}', 0, 0);
 """
-# A command that raises one of these does so at each replica. Other errors, such as a full disk,
-# stop this replica: it would diverge if it skipped the command.
+# These stay empty under rules 1, so a dump equals that of release 0.4.0.
+ADDED_SCHEMA = """
+    create table if not exists replica_rules (rules integer);
+    create table if not exists replica_replies (
+        caller text, number integer, digest text, reply text, primary key (caller, number, digest)
+    );
+    create table if not exists replica_clients (
+        caller text, client text, number integer, digest text, denial text, has_succeeded integer,
+        primary key (caller, client)
+    );
+"""
+# The `application_id` of a database that began empty with this code. No dump contains it.
+BEGAN_HERE = 0x32737470
+SAVEPOINT = "replica_command"
+# The error's own text may differ between releases of Python.
+FAILED = "the command failed; see the log of a replica"
+# These results depend only on the statement and the data. All others, such as FULL, IOERR, NOMEM,
+# CORRUPT and READONLY, come from this machine. Without a shared cache, LOCKED is a conflict within
+# one connection.
+COMMAND_CODES = {
+    *(sqlite3.SQLITE_ERROR, sqlite3.SQLITE_ABORT, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_TOOBIG),
+    *(sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_MISUSE),
+    *(sqlite3.SQLITE_AUTH, sqlite3.SQLITE_RANGE),
+}
+# A command that raises one of these does so at each replica. `is_local` judges all other errors.
 COMMAND_ERRORS = (
     *(ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError),
     *(sqlite3.IntegrityError, sqlite3.InterfaceError, sqlite3.ProgrammingError),
+    *(sqlite3.DataError, sqlite3.NotSupportedError),
 )
 
 Json = dict[str, Any]
@@ -98,26 +133,192 @@ class Application:
     apply: Callable[[sqlite3.Connection, Any, Context], Any]
     # Answers a GET of these path segments. None means 404.
     read: Callable[[sqlite3.Connection, list[str]], Any]
+    # Whether the context's client may bring calls of this caller. None means that it is unknown,
+    # so the replica must remember each call. It must depend only on its arguments.
+    speaks_for: Callable[[sqlite3.Connection, str, Context], bool | None] | None = None
+    # Enforces `references`. The pragma of this name does nothing within a transaction, where both
+    # the schema and `apply` run. Never change this for an existing state.
+    foreign_keys: bool = False
 
 
 def main(app: Application) -> None:
     """Runs a replica until it is killed, which is safe at any moment."""
     options = parse_options(app)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
+    # `apply` must be able to recurse as deeply as at a replica of release 0.4.0.
+    sys.setrecursionlimit(sys.getrecursionlimit() + 20)
     try:
         lock_until_exit(options.dir)
-        replica = Replica(app, Gateway(options.gateway), options.dir, options.checkpoint_every)
+        gateway, period_s = Gateway(options.gateway), options.checkpoint_every
+        replica = Replica(app, gateway, options.dir, period_s, options.operator)
         server = Server((options.host, options.port), replica)
         if options.peer and replica.state.cursor() == BEGINNING:
             replica.join(options.peer, options.witnesses)
         if options.checkpoint and replica.state.cursor() == BEGINNING:
             replica.load_file(options.checkpoint)
+        replica.state.warn()
         log.info("READY at %s", replica.state.cursor())
         run_until_failure(replica.follow, replica.execute, replica.report, server.serve_forever)
-    except (Failure, OSError) as error:
+    except (Failure, OSError, sqlite3.Error) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:
         sys.exit(130)
+
+
+# The database, guarded against the application
+
+
+class TransactionLost(BaseException):
+    """ON CONFLICT ROLLBACK has also undone the earlier commands. `apply` should not catch it."""
+
+
+class Database(sqlite3.Connection):
+    """Keeps a command within its savepoint, and notices the errors that `apply` catches."""
+
+    def __init__(self, path: Path, foreign_keys: bool) -> None:
+        super().__init__(path, isolation_level=None, check_same_thread=False)
+        self.foreign_keys, self.is_lent, self.may_be_query_only = foreign_keys, False, False
+        self.local_error: BaseException | None = None
+        self.cursors: WeakSet[sqlite3.Cursor] = WeakSet()
+        self.blobs: WeakSet[sqlite3.Blob] = WeakSet()
+        # These need to be outside a transaction. The default of the last differs between builds.
+        self.executescript("pragma journal_mode = wal; pragma synchronous = full")
+        self.own(f"pragma foreign_keys = {foreign_keys}")
+        self.set_authorizer(self.authorize)
+
+    def own(self, statement: str, values: Any = ()) -> sqlite3.Cursor:
+        """Runs a statement of the replica, whatever `row_factory` the application has set."""
+        return sqlite3.Cursor(self).execute(statement, values)
+
+    def attempt[T](self, work: Callable[[], T], keeps: Callable[[T], bool]) -> T:
+        """Runs code of the application, and undoes its writes unless `keeps` likes its value."""
+        # A cached statement is not authorised again, so ours have a text that no command uses.
+        self.own(f"savepoint {SAVEPOINT} -- own")
+        self.is_lent, self.local_error = True, None
+        try:
+            value = work()
+        finally:
+            self.is_lent = False
+        if self.local_error:
+            raise self.local_error
+        self.finish_statements()
+        if self.may_be_query_only:
+            self.own("pragma query_only = off")
+        if not self.in_transaction:
+            raise TransactionLost
+        if not keeps(value):
+            self.own(f"rollback to {SAVEPOINT} -- own")
+        self.own(f"release {SAVEPOINT} -- own")
+        return value
+
+    def finish_statements(self) -> None:
+        """An unfinished write, such as one with RETURNING, would make the release fail."""
+        for cursor in list(self.cursors):
+            try:
+                sqlite3.Cursor.execute(cursor, "")
+            except sqlite3.Error as error:
+                if is_local(error):
+                    raise
+        for blob in list(self.blobs):
+            blob.close()
+
+    def watch(self, method: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        # Without a transaction, each further statement would commit itself.
+        if self.is_lent and not self.in_transaction:
+            raise TransactionLost
+        try:
+            return method(*arguments, **options)
+        except (sqlite3.Error, MemoryError) as error:
+            if is_local(error):
+                self.local_error = error
+            raise
+
+    def authorize(self, action: int, first: str | None, second: str | None, *_: Any) -> int:
+        is_denied = False
+        if action == sqlite3.SQLITE_TRANSACTION:
+            is_denied = True
+        elif action == sqlite3.SQLITE_SAVEPOINT:
+            is_denied = str(second).lower() == SAVEPOINT
+        elif action == sqlite3.SQLITE_PRAGMA and second is not None:
+            name = str(first).lower()
+            is_denied = self.foreign_keys and name == "defer_foreign_keys"
+            self.may_be_query_only |= name == "query_only"
+        return sqlite3.SQLITE_DENY if is_denied and self.is_lent else sqlite3.SQLITE_OK
+
+    def cursor(self, factory: Any = None) -> Any:
+        cursor = super().cursor(factory or WatchedCursor)
+        self.cursors.add(cursor)
+        return cursor
+
+    def execute(self, *arguments: Any) -> Any:
+        return self.cursor().execute(*arguments)
+
+    def executemany(self, *arguments: Any) -> Any:
+        return self.cursor().executemany(*arguments)
+
+    def executescript(self, script: str) -> Any:
+        return self.cursor().executescript(script)
+
+    def blobopen(self, *arguments: Any, **options: Any) -> Any:
+        blob = self.watch(super().blobopen, *arguments, **options)
+        self.blobs.add(blob)
+        return blob
+
+    def close(self) -> None:
+        if self.is_lent:
+            raise sqlite3.ProgrammingError("a command must not close the database")
+        super().close()
+
+
+def watched(method: Callable[..., Any]) -> Any:
+    return lambda cursor, *more, **named: cursor.connection.watch(method, cursor, *more, **named)
+
+
+class WatchedCursor(sqlite3.Cursor):
+    execute = watched(sqlite3.Cursor.execute)
+    executemany = watched(sqlite3.Cursor.executemany)
+    executescript = watched(sqlite3.Cursor.executescript)
+    fetchone = watched(sqlite3.Cursor.fetchone)
+    fetchmany = watched(sqlite3.Cursor.fetchmany)
+    fetchall = watched(sqlite3.Cursor.fetchall)
+    __next__ = watched(sqlite3.Cursor.__next__)
+
+
+def is_local(error: BaseException) -> bool:
+    """Whether this machine caused the error, so that other replicas will run the command."""
+    if isinstance(error, COMMAND_ERRORS):
+        return False
+    if isinstance(error, sqlite3.Error):
+        if (code := getattr(error, "sqlite_errorcode", None)) is not None:
+            # BUSY also means that the command itself has left a write unfinished.
+            return code & 0xFF not in COMMAND_CODES and "statements in progress" not in str(error)
+        # Python itself complains about text that is not UTF-8.
+        return not str(error).startswith("Could not decode")
+    if isinstance(error, KeyboardInterrupt):
+        return threading.current_thread() is threading.main_thread()
+    # An OSError without a number, such as PermissionError("not yours"), is the application's own.
+    is_of_system = isinstance(error, OSError) and isinstance(error.errno, int)
+    return is_of_system or isinstance(error, MemoryError)
+
+
+def stops_replica(error: BaseException) -> bool:
+    """Whether the error has a local cause. A replica that recorded a refusal would diverge."""
+    # What Python and SQLite offer depends on their releases and builds.
+    lacks = "no such function", "no such module"
+    if isinstance(error, sqlite3.OperationalError) and str(error).startswith(lacks):
+        return True
+    if isinstance(error, ImportError):
+        return True
+    causes: list[BaseException | None] = [error]
+    seen: set[int] = set()
+    while causes:
+        if (cause := causes.pop()) is not None and id(cause) not in seen:
+            if is_local(cause):
+                return True
+            seen.add(id(cause))
+            causes += cause.__cause__, cause.__context__
+            causes += cause.exceptions if isinstance(cause, BaseExceptionGroup) else ()
+    return False
 
 
 # The state: a function of the order, without clock or network
@@ -126,12 +327,29 @@ def main(app: Application) -> None:
 class State:
     """The database. Effects, replies and the cursor always change in one transaction."""
 
-    def __init__(self, app: Application, path: Path, checkpoint_every_s: int) -> None:
+    def __init__(
+        self, app: Application, path: Path, checkpoint_every_s: int, operators: Iterable[str] = ()
+    ) -> None:
         self.app, self.path, self.period_ns = app, path, checkpoint_every_s * 10**9
-        self.db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
-        self.db.executescript("pragma journal_mode = wal; pragma synchronous = full")
-        if not self.tables():
-            self.db.executescript(f"begin; {OWN_SCHEMA} {app.schema}\n; commit")
+        self.operators = frozenset(operators)
+        # What `apply_lines` needs to repeat the open transaction: its lines, the number of attempts
+        # at code of the application, and those attempts that have ended the transaction.
+        self.uncommitted: list[list[Json]] = []
+        self.attempts = 0
+        self.fatal_attempts: set[int] = set()
+        # Such a constraint fails only at the commit, when no single command can be refused.
+        if app.foreign_keys and re.search(r"(?i)\binitially\s+deferred\b", app.schema):
+            raise Failure(400, "the schema must not have foreign keys that are initially deferred")
+        self.db = Database(path, app.foreign_keys)
+        first = f"pragma application_id = {BEGAN_HERE}; {OWN_SCHEMA} {app.schema}\n;"
+        self.db.executescript(f"begin; {'' if self.tables() else first} {ADDED_SCHEMA} commit")
+
+    def warn(self) -> None:
+        """Logs what an operator might not expect."""
+        if not self.app.foreign_keys and re.search(r"(?i)\breferences\b", self.app.schema):
+            log.warning("foreign keys are not enforced; see Application.foreign_keys")
+        if rules_of(self.db) < NEWEST_RULES and not self.may_begin_with_newest_rules():
+            log.warning(OLD_RULES)
 
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
@@ -142,8 +360,9 @@ class State:
 
     @contextmanager
     def writing(self) -> Iterator[None]:
+        self.uncommitted, self.attempts, self.fatal_attempts = [], 0, set()
         with self.db:
-            self.db.execute("begin immediate")
+            self.db.own("begin immediate")
             yield
 
     def cursor(self) -> str:
@@ -151,19 +370,38 @@ class State:
             return db.execute("select cursor from replica_position").fetchone()[0]
 
     def is_at_checkpoint(self) -> bool:
-        return bool(self.db.execute("select is_checkpoint from replica_position").fetchone()[0])
+        return bool(self.db.own("select is_checkpoint from replica_position").fetchone()[0])
+
+    def may_begin_with_newest_rules(self) -> bool:
+        """A state from a checkpoint or from release 0.4.0 may have peers that know only rules 1."""
+        with self.reading() as db:
+            is_new = db.execute("pragma application_id").fetchone()[0] == BEGAN_HERE
+            return is_new and rules_of(db) < NEWEST_RULES and not has_calls(db)
 
     def apply_lines(self, lines: list[Json]) -> None:
         """Applies a whole decree, or a line of progress."""
+        self.uncommitted.append(lines)
+        pending = [lines]
+        while True:
+            try:
+                for one in pending:
+                    self.apply_once(one)
+                return
+            except TransactionLost:
+                self.fatal_attempts.add(self.attempts)
+                pending, self.attempts = self.uncommitted, 0
+                self.db.own("begin immediate")
+
+    def apply_once(self, lines: list[Json]) -> None:
         for line in lines:
             if "operation_base64" in line:
                 context = Context(line["client"], line["time_ns"])
                 self.apply_operation(base64.b64decode(line["operation_base64"]), context)
         # The first operations in each period of agreed time make a checkpoint. Lines of progress
         # differ between replicas, so they must not make one.
-        (before_ns,) = self.db.execute("select time_ns from replica_position").fetchone()
+        (before_ns,) = self.db.own("select time_ns from replica_position").fetchone()
         now_ns = lines[-1].get("time_ns", before_ns)
-        self.db.execute(
+        self.db.own(
             "update replica_position set cursor = ?, time_ns = ?, is_checkpoint = ?",
             [lines[-1]["cursor"], now_ns, now_ns // self.period_ns != before_ns // self.period_ns],
         )
@@ -175,49 +413,212 @@ class State:
         except ValueError:
             return
         match parsed:
+            case {"app": self.app.name, "rules": int(rules)} if rules == NEWEST_RULES:
+                self.activate(context.client)
+        match parsed:
             case {"app": self.app.name, "call": [str(caller), int(number)], "command": command}:
-                query = "select 1 from replica_calls where caller = ? and number >= ?"
-                if not self.db.execute(query, [caller, number]).fetchone():
-                    row = caller, number, digest_of(command), self.apply_command(command, context)
-                    self.db.execute("replace into replica_calls values (?, ?, ?, ?)", row)
+                self.apply_call(caller, number, command, context)
             case {"app": self.app.name, "command": command} if "call" not in parsed:
                 self.apply_command(command, context)
 
-    def apply_command(self, command: Any, context: Context) -> str:
-        self.db.execute("savepoint command")
-        try:
-            reply = to_json({"result": self.app.apply(self.db, command, context)})
-        except Refused as refusal:
-            self.db.execute("rollback to command")
-            reply = to_json({"refused": str(refusal)})
-        except COMMAND_ERRORS:
-            log.exception("a command of client %s failed", context.client)
-            self.db.execute("rollback to command")
-            # The error's own text may differ between releases of Python.
-            reply = to_json({"refused": "the command failed; see the log of a replica"})
-        self.db.execute("release command")
-        return reply
+    def activate(self, client: str) -> None:
+        """Anyone may choose the rules before the first call. Afterwards, only an operator may."""
+        if rules_of(self.db) == NEWEST_RULES:
+            return
+        if client in self.operators or not has_calls(self.db):
+            self.db.own("insert into replica_rules values (?)", [NEWEST_RULES])
+            log.info("client %s has activated rules %d", client, NEWEST_RULES)
+        else:
+            log.warning("client %s cannot activate rules, because it is no --operator", client)
+
+    def apply_call(self, caller: str, number: int, command: Any, context: Context) -> None:
+        """A call is its caller, number and command. It runs once, whichever clients bring it.
+
+        A client that speaks for the caller uses up all numbers so far, in `replica_calls`. Under
+        rules 1, each client does. Any other client may lie, so it uses them up only for itself, in
+        `replica_clients`, and `replica_replies` must remember each call that it has brought.
+        """
+        own, client, digest = self.db.own, context.client, digest_of(command)
+        query = "select 1 from replica_calls where caller = ? and number >= ?"
+        if own(query, [caller, number]).fetchone():
+            return
+        if rules_of(self.db) == 1:
+            if not has_calls(self.db):
+                log.warning(OLD_RULES)
+            row = caller, number, digest, self.apply_command(command, context)
+            own("replace into replica_calls values (?, ?, ?, ?)", row)
+            return
+        query = "select number, has_succeeded from replica_clients where caller = ? and client = ?"
+        last, has_succeeded = own(query, [caller, client]).fetchone() or (None, False)
+        if last is not None and last >= number:
+            return
+
+        denial, speaks = None, self.speaks_for(caller, context)
+        if speaks is False:
+            denial = to_json({"refused": f"client {client} does not speak for this caller"})
+        elif (reply := remembered(self.db, caller, number, digest)) is None:
+            reply = self.apply_command(copy.deepcopy(command), context)
+            if is_result(reply):
+                has_succeeded = True
+            elif not speaks and not has_succeeded and self.others_may(caller, command, context):
+                denial = reply
+            if not denial and not speaks:
+                row = caller, number, digest, reply
+                own("insert into replica_replies values (?, ?, ?, ?)", row)
+
+        if speaks:
+            own("replace into replica_calls values (?, ?, ?, ?)", [caller, number, digest, reply])
+            for table in "replica_replies", "replica_clients":
+                own(f"delete from {table} where caller = ? and number < ?", [caller, number])
+        else:
+            values = caller, client, number, digest, denial, has_succeeded
+            own("replace into replica_clients values (?, ?, ?, ?, ?, ?)", values)
+
+    def speaks_for(self, caller: str, context: Context) -> bool | None:
+        if (ask := self.app.speaks_for) is None:
+            return None
+
+        def answer() -> bool | None:
+            try:
+                return None if (value := ask(self.db, caller, context)) is None else bool(value)
+            except BaseException as error:
+                self.survive(error, context)
+                return False
+
+        return self.attempt(answer, keeps=lambda _: False, otherwise=False)
+
+    def others_may(self, caller: str, command: Any, context: Context) -> bool:
+        """Whether a client that has served the caller would succeed with this refused command.
+
+        Then the refusal is about the stranger who brought it, and must not answer for the caller.
+        """
+        query = "select client from replica_clients where caller = ? and has_succeeded order by 1"
+        for (client,) in self.db.own(query, [caller]).fetchall():
+            theirs = Context(client, context.time_ns)
+            if is_result(self.apply_command(copy.deepcopy(command), theirs, is_trial=True)):
+                return True
+        return False
+
+    def apply_command(self, command: Any, context: Context, is_trial: bool = False) -> str:
+        failed = to_json({"refused": FAILED})
+
+        def run() -> str:
+            try:
+                try:
+                    reply = {"result": self.app.apply(self.db, command, context)}
+                except Refused as refusal:
+                    if stops_replica(refusal):
+                        raise
+                    reply = {"refused": str(refusal)}
+                return encode_reply(reply, rules_of(self.db))
+            except BaseException as error:
+                self.survive(error, context)
+                return failed
+
+        return self.attempt(run, lambda reply: is_result(reply) and not is_trial, otherwise=failed)
+
+    def attempt[T](self, work: Callable[[], T], keeps: Callable[[T], bool], otherwise: Any) -> T:
+        """Returns `otherwise` for work that has already cost this transaction once."""
+        self.attempts += 1
+        return otherwise if self.attempts in self.fatal_attempts else self.db.attempt(work, keeps)
+
+    def survive(self, error: BaseException, context: Context) -> None:
+        log.error("a command of client %s failed", context.client, exc_info=error)
+        if stops_replica(error):
+            raise error
 
     def dump(self) -> Iterator[bytes]:
         """Yields a line for each row. Equal states give equal lines, unlike SQLite's files."""
-        for table in self.tables():
-            width = len(self.db.execute(f'select * from "{table}" limit 0').description)
-            columns = ", ".join(f"{column + 1} collate binary" for column in range(width))
-            for row in self.db.execute(f'select * from "{table}" order by {columns}'):
-                values = [{"hex": one.hex()} if isinstance(one, bytes) else one for one in row]
-                yield to_json([table, *values]).encode() + b"\n"
+        # SQL can make text that is not UTF-8.
+        factory, self.db.text_factory = self.db.text_factory, text_to_dump
+        try:
+            for table in self.tables():
+                rows = f"select * from {quoted(table)}"
+                width = len(self.db.own(f"{rows} limit 0").description)
+                columns = ", ".join(f"{column + 1} collate binary" for column in range(width))
+                for row in self.db.own(f"{rows} order by {columns}"):
+                    values = [{"hex": one.hex()} if isinstance(one, bytes) else one for one in row]
+                    yield to_json([table, *values]).encode() + b"\n"
+        finally:
+            self.db.text_factory = factory
 
     def load(self, dump: Iterable[bytes]) -> None:
-        with self.writing():
-            for table in self.tables():
-                self.db.execute(f'delete from "{table}"')
-            for table, *values in map(json.loads, dump):
-                row = [bytes.fromhex(v["hex"]) if isinstance(v, dict) else v for v in values]
-                self.db.execute(f'insert into "{table}" values ({",".join("?" * len(row))})', row)
+        # A row may come before the one that it references.
+        self.db.own("pragma foreign_keys = off")
+        try:
+            with self.writing():
+                self.db.own("pragma application_id = 0")
+                for table in self.tables():
+                    self.db.own(f"delete from {quoted(table)}")
+                for table, *values in map(json.loads, dump):
+                    marks, row = zip(*map(from_dump, values), strict=True)
+                    self.db.own(f"insert into {quoted(table)} values ({','.join(marks)})", row)
+        finally:
+            self.db.own(f"pragma foreign_keys = {self.app.foreign_keys}")
 
     def tables(self) -> list[str]:
         query = "select name from sqlite_master where type = 'table' and name not glob 'sqlite_*'"
-        return sorted(name for (name,) in self.db.execute(query))
+        return sorted(name for (name,) in self.db.own(query))
+
+
+def rules_of(db: sqlite3.Connection) -> int:
+    query = "select coalesce(max(rules), 1) from replica_rules"
+    return sqlite3.Cursor(db).execute(query).fetchone()[0]
+
+
+def has_calls(db: sqlite3.Connection) -> bool:
+    return bool(sqlite3.Cursor(db).execute("select 1 from replica_calls limit 1").fetchone())
+
+
+def remembered(db: sqlite3.Connection, caller: str, number: int, digest: str) -> str | None:
+    """The reply of this very call, if it has run."""
+    for table in "replica_replies", "replica_calls":
+        query = f"select reply from {table} where caller = ? and number = ? and digest = ?"
+        if row := sqlite3.Cursor(db).execute(query, [caller, number, digest]).fetchone():
+            return row[0]
+    return None
+
+
+def is_result(reply: str) -> bool:
+    return reply.startswith('{"result":')
+
+
+def encode_reply(reply: Json, rules: int) -> str:
+    text = json.dumps(reply, sort_keys=True, separators=(",", ":"), allow_nan=rules == 1)
+    if len(text) > (limit := STORED_REPLY_BYTES_MAX if rules == 1 else REPLY_BYTES_MAX):
+        raise ValueError(f"the reply exceeds {limit} bytes")
+    # The depth at which `json` gives up depends on the machine.
+    if rules > 1 and is_deeper(reply, RESULT_NESTING_MAX + 1):
+        raise ValueError("the result is nested too deeply")
+    return text
+
+
+def is_deeper(value: Any, levels: int) -> bool:
+    if not isinstance(value, dict | list | tuple):
+        return False
+    items = value.values() if isinstance(value, dict) else value
+    return levels == 0 or any(is_deeper(item, levels - 1) for item in items)
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def text_to_dump(text: bytes) -> str | Json:
+    try:
+        return text.decode()
+    except UnicodeError:
+        return {"text_hex": text.hex()}
+
+
+def from_dump(value: Any) -> tuple[str, Any]:
+    """The SQL of a parameter, and its value."""
+    match value:
+        case {"hex": digits}:
+            return "?", bytes.fromhex(digits)
+        case {"text_hex": digits}:
+            return "cast(? as text)", bytes.fromhex(digits)
+    return "?", value
 
 
 def parse_strictly(data: bytes) -> Any:
@@ -342,13 +743,25 @@ class Gateway:
                     yield [line]
         raise Failure(503, "the stream has ended")
 
-    def commit(self, name: str, **position: str) -> None:
+    def commit(self, name: str, **position: str | bool) -> bool:
+        """Returns false if the consumer is already further."""
         try:
             self.ask("PUT", f"/order/consumers/{quote(name, safe='')}", to_json(position).encode())
         except Failure as failure:
             # An earlier run of this replica may have got further.
             if failure.reason != "behind":
                 raise
+            return False
+        return True
+
+    def hold(self, name: str, cursor: str) -> None:
+        """Makes the cluster keep all that follows the cursor."""
+        if not self.commit(name, cursor=cursor):
+            try:
+                self.commit(name, cursor=cursor, rewind=True)
+            except Failure as failure:
+                # Rewinding needs protocol version 5. Without it, the retention has to suffice.
+                log.warning("cannot rewind the consumer: %s", failure)
 
 
 # Checkpoints
@@ -401,34 +814,62 @@ class Checkpoints:
 class Replica:
     """`follow`, `execute` and `report` each have a thread. Requests run `call` and `read`."""
 
-    def __init__(self, app: Application, gateway: Gateway, folder: Path, period_s: int) -> None:
+    def __init__(
+        self,
+        app: Application,
+        gateway: Gateway,
+        folder: Path,
+        period_s: int,
+        operators: Iterable[str] = (),
+    ) -> None:
         self.app, self.gateway = app, gateway
-        self.state = State(app, folder / "state.db", period_s)
+        self.state = State(app, folder / "state.db", period_s, operators)
         self.checkpoints = Checkpoints(folder / "checkpoints")
         self.decrees: queue.Queue[list[Json]] = queue.Queue(QUEUED_DECREES_MAX)
         # The stored cursor counts only while a stream accepts it. A restore may have lost it.
         self.committed = NOWHERE
         self.advanced = threading.Condition()
+        # For each operation that a request waits for, the client of each copy by its cursor. Only
+        # the order tells a replica which client its gateway has.
+        self.senders: WeakValueDictionary[str, UserDict[str, str]] = WeakValueDictionary()
 
     def call(self, caller: str, number: int, body: bytes) -> Json:
         """Appends a command, and returns the reply that its first copy in the order got."""
         try:
             command = parse_strictly(body.removeprefix(codecs.BOM_UTF8))
             fields = {"app": self.app.name, "call": [caller, number], "command": command}
+            if self.state.may_begin_with_newest_rules():
+                fields["rules"] = NEWEST_RULES
             operation = to_json(fields).encode()
             parse_strictly(operation)
         except ValueError as error:
             raise Failure(400, f"malformed call: {error}") from error
-        if not self.reaches(self.gateway.ask("POST", "/order", operation)["cursor"]):
+        with self.advanced:
+            senders = self.senders.setdefault(base64.b64encode(operation).decode(), UserDict())
+        if not self.reaches(cursor := self.gateway.ask("POST", "/order", operation)["cursor"]):
             raise Failure(504, "this replica lags; repeat the call to get its result")
+        return self.outcome(caller, number, digest_of(command), senders.get(cursor))
+
+    def outcome(self, caller: str, number: int, digest: str, client: str | None) -> Json:
+        """Other clients' claims about the caller count only if they speak for it."""
+        query = """
+            select number, digest, null from replica_calls where caller = :caller union all
+            select number, digest, denial from replica_clients
+            where caller = :caller and client = :client
+        """
         with self.state.reading() as db:
-            query = "select number, digest, reply from replica_calls where caller = ?"
-            last, digest, reply = db.execute(query, [caller]).fetchone()
-        if last != number:
+            rows = db.execute(query, {"caller": caller, "client": client}).fetchall()
+            reply = remembered(db, caller, number, digest)
+        if (last := max((row[0] for row in rows), default=number)) > number:
             raise Failure(409, f"{caller} has made call {last}, so earlier results are forgotten")
-        if digest != digest_of(command):
+        if reply is not None:
+            return json.loads(reply)
+        for *call, denial in rows:
+            if call == [number, digest] and denial:
+                raise Failure(403, json.loads(denial)["refused"])
+        if any(row[0] == number for row in rows):
             raise Failure(422, f"call {number} of {caller} was another command")
-        return json.loads(reply)
+        raise Failure(502, "this replica has not found the call in the order")
 
     def read(self, path: list[str]) -> Any:
         if not self.reaches(self.gateway.ask("GET", "/order/end")["newest"]):
@@ -479,15 +920,22 @@ class Replica:
 
     def commit_queued(self) -> None:
         """Commits the queued decrees together, so a replica that lags syncs less often."""
-        lines = self.decrees.get()
+        lines = self.next_lines()
         with self.state.writing():
             self.state.apply_lines(lines)
             for _ in range(self.decrees.qsize()):
-                if self.state.is_at_checkpoint():
+                if self.state.is_at_checkpoint() or self.state.fatal_attempts:
                     break
-                lines = self.decrees.get()
+                lines = self.next_lines()
                 self.state.apply_lines(lines)
         self.publish(place(lines[-1]["cursor"]))
+
+    def next_lines(self) -> list[Json]:
+        lines = self.decrees.get()
+        for line in lines:
+            if (senders := self.senders.get(line.get("operation_base64", ""))) is not None:
+                senders[line["cursor"]] = line["client"]
+        return lines
 
     def report(self) -> None:
         """Commits only checkpoints, so the cluster keeps all that a copy of the last one needs."""
@@ -526,7 +974,7 @@ class Replica:
                 self.gateway.check_versions()
                 agreed = self.agreed_checkpoints(witnesses)
                 cursor, digest = agreed[attempt % len(agreed)]
-                self.gateway.commit(self.app.name, cursor=cursor)
+                self.gateway.hold(self.app.name, cursor)
                 download = self.checkpoints.download(peer, cursor)
                 with self.checkpoints.save(cursor, download, expected=digest).open("rb") as dump:
                     self.state.load(dump)
@@ -541,16 +989,17 @@ class Replica:
 
     def agreed_checkpoints(self, witnesses: int) -> list[tuple[str, str]]:
         """Returns cursors with their digests: the most reported first, and then the newest."""
-        reports = Counter(
-            (one["digest_cursor"], one["digest"])
-            for one in self.gateway.ask("GET", "/order/consumers")["consumers"]
-            if one["name"] == self.app.name and one["digest"]
-            if not one["is_diverged"] and not one["is_overrun"]
-        )
-        agreed = [report for report, count in reports.items() if count >= witnesses]
+        reports: defaultdict[tuple[str, str], set[str | int]] = defaultdict(set)
+        for index, one in enumerate(self.gateway.ask("GET", "/order/consumers")["consumers"]):
+            if one["name"] == self.app.name and one["digest"]:
+                if not one["is_diverged"] and not one["is_overrun"]:
+                    # A member is one witness with all its clients. Any other client is one, too.
+                    reports[one["digest_cursor"], one["digest"]].add(one.get("member") or index)
+        agreed = [report for report, senders in reports.items() if len(senders) >= witnesses]
         if not agreed:
-            raise Failure(503, f"no checkpoint has {witnesses} equal reports; see --witnesses")
-        return sorted(agreed, key=lambda report: (reports[report], place(report[0])), reverse=True)
+            text = f"no checkpoint has {witnesses} equal reports, counting each member once"
+            raise Failure(503, f"{text}; see --witnesses")
+        return sorted(agreed, key=lambda one: (len(reports[one]), place(one[0])), reverse=True)
 
 
 # HTTP for callers and peers
@@ -593,6 +1042,11 @@ class Handler(BaseHTTPRequestHandler):
                     self.answer(200, self.server.replica.read(path))
         except Failure as failure:
             self.answer(failure.status, {"error": str(failure)})
+        except ConnectionError, TimeoutError:
+            raise
+        except Exception:
+            log.exception("a read failed")
+            self.answer(500, {"error": "the read failed; see the log of this replica"})
 
     def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
         """The base class calls this for an unknown method or a malformed head."""
@@ -663,7 +1117,9 @@ def parse_options(app: Application) -> argparse.Namespace:
     start = parser.add_mutually_exclusive_group().add_argument
     start("--checkpoint", type=Path, metavar="FILE", help="start from it if --dir has no state")
     start("--peer", type=url, help="start from a checkpoint of this replica if --dir has no state")
-    add("--witnesses", type=positive, default=2, help="the reports that it needs (%(default)s)")
+    add("--witnesses", type=positive, default=2, help="the members that must vouch (%(default)s)")
+    text = "a client that may activate new rules; give all replicas the same ones"
+    add("--operator", type=client_id, action="append", default=[], metavar="CLIENT", help=text)
     return parser.parse_args()
 
 
@@ -671,6 +1127,12 @@ def url(text: str) -> str:
     if not text.startswith(("http://", "https://")):
         raise argparse.ArgumentTypeError("expected a URL such as http://127.0.0.1:26657")
     return text.rstrip("/")
+
+
+def client_id(text: str) -> str:
+    if not re.fullmatch("[0-9a-f]{32}", text):
+        raise argparse.ArgumentTypeError("expected a client's whole id of 32 hexadecimal digits")
+    return text
 
 
 def positive(text: str) -> int:
@@ -691,12 +1153,12 @@ def lock_until_exit(folder: Path) -> None:
 
 def run_until_failure(*tasks: Callable[[], None]) -> None:
     """Raises the first error of a task, so that no replica continues without one of them."""
-    errors: queue.Queue[Exception] = queue.Queue()
+    errors: queue.Queue[BaseException] = queue.Queue()
 
     def run(task: Callable[[], None]) -> None:
         try:
             task()
-        except Exception as error:
+        except BaseException as error:
             errors.put(error)
 
     for task in tasks:

@@ -9,6 +9,7 @@ import shutil
 import sqlite3
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
 from faults import start_gateway
@@ -65,10 +66,10 @@ class Ledger:
         start_gateway(cluster, self.gateway, client)
         eventually("the gateway is ready", lambda: get(self.gateway, "/readyz")[0] == 200)
 
-    def start(self, peer: "Ledger | None" = None) -> None:
-        flags = f"--gateway http://127.0.0.1:{self.gateway} --dir . --port {self.port} --checkpoint-every {self.period_s}"
+    def start(self, peer: "Ledger | None" = None, flags: str = "", program: Path = EXAMPLE / "ledger.py") -> None:
+        flags += f" --gateway http://127.0.0.1:{self.gateway} --dir . --port {self.port} --checkpoint-every {self.period_s}"
         flags += f" --peer http://127.0.0.1:{peer.port}" if peer else ""
-        self.cluster.start(self.name, f"{sys.executable} -B {EXAMPLE}/ledger.py {flags}")
+        self.cluster.start(self.name, f"{sys.executable} -B {program} {flags}")
 
     def wipe(self) -> None:
         self.cluster.stop(self.name)

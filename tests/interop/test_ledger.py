@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 import ledgers
 from faults import start_gateway
 from ledgers import EXAMPLE, MALFORMED, Ledger, ask, deposit
-from support import Cluster, eventually, free_port, get
+from support import Cluster, eventually, extract_examples, free_port, get
 
 with mock.patch.object(sys, "path", [str(EXAMPLE), *sys.path]):
     replica, business = map(importlib.import_module, ["replica", "ledger"])
@@ -80,7 +80,8 @@ class WithoutCluster(unittest.TestCase):
                 raise errors[command["to"]]
 
         state = self.replica(apply=apply).state
-        self.assertRaises(sqlite3.OperationalError, self.accounts_after, state, [deposit("ann"), deposit("full")])
+        with self.assertLogs():
+            self.assertRaises(sqlite3.OperationalError, self.accounts_after, state, [deposit("ann"), deposit("full")])
         self.assertEqual(state.cursor(), replica.BEGINNING)
         with self.assertLogs():
             self.assertEqual(self.accounts_after(state, [*map(deposit, ["bug", "ann", "no"])]), {"ann": 1})
@@ -130,6 +131,31 @@ class WithoutCluster(unittest.TestCase):
         one = self.replica(self.gateway(200, {"consumers": [report, report | {"name": "other"}, report | {"is_diverged": True}]}))
         self.assertRaisesRegex(replica.Failure, "--witnesses", one.agreed_checkpoints, 2)
         self.assertEqual(one.agreed_checkpoints(1)[0], ("00000000-1.0", "d"))
+
+    def test_a_member_is_one_witness(self):
+        report = {"name": "ledger", "digest_cursor": "00000000-1.0", "digest": "d", "is_diverged": False, "is_overrun": False}
+        acme, bolt = (report | {"member": name} for name in ("acme", "bolt"))
+        later = [acme | {"digest_cursor": "00000000-2.0"}] * 3
+        one = self.replica(self.gateway(200, {"consumers": [acme, acme, bolt, report, report, *later]}))
+        self.assertEqual(one.agreed_checkpoints(2), [("00000000-1.0", "d")])
+        self.assertEqual(one.agreed_checkpoints(1)[0], one.agreed_checkpoints(4)[0])
+        self.assertRaisesRegex(replica.Failure, "each member once", one.agreed_checkpoints, 5)
+
+    def test_a_join_rewinds_its_consumer_if_the_cluster_can(self):
+        behind, request = replica.Failure(409, "", "behind"), ("PUT", "/order/consumers/ledger")
+        for answer in {}, behind, replica.Failure(400, ""), replica.Failure(501, ""):
+            with mock.patch.object(replica.Gateway, "ask", side_effect=[behind, answer]) as asked, mock.patch.object(replica, "log"):
+                replica.Gateway("").hold("ledger", "c")
+            self.assertEqual(asked.mock_calls, [mock.call(*request, b'{"cursor":"c"}'), mock.call(*request, b'{"cursor":"c","rewind":true}')])
+
+    def test_a_read_that_fails_gets_an_answer(self):
+        one = self.replica(self.gateway(200, {"newest": "00000000-1.0"}), read=lambda db, path: next(iter([])))
+        one.publish((1, 0))
+        server = self.enterContext(replica.Server(("127.0.0.1", 0), one))
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        self.addCleanup(server.shutdown)
+        with self.assertLogs():
+            self.assertEqual(ask(server.server_port, "GET", "/accounts")[0], 500)
 
     def test_an_old_cluster_or_gateway_stops_a_replica(self):
         for status in 404, 501:
@@ -222,3 +248,55 @@ class Replicas(unittest.TestCase):
             cluster.start(ledger.name, " ".join([*cluster.processes[ledger.name].args, "--checkpoint", saved]))
             self.assertEqual(ledger.accounts(), {"ann": 8, "bob": 1})
         ledgers.check_equal(both)
+
+
+class Strangers(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster("--order --clients 4"))
+        self.cluster.start_nodes()
+        self.ledgers = [Ledger(self.cluster, client, 1) for client in range(4)]
+
+    def id_of(self, ledger):
+        cursor = ledger.append("who", [b"hello"])
+        lines = get(ledger.gateway, "/order?from=oldest&until=newest")[1].splitlines()
+        return next(line["client"] for line in map(json.loads, lines) if line["cursor"] == cursor)
+
+    def test_an_operator_activates_the_rules_and_a_forgotten_replica_is_named(self):
+        released = extract_examples("0.4.0", self.cluster.path) / "ledger/ledger.py"
+        first, second, forgotten = three = self.ledgers[:3]
+        activation, pay = b'{"app":"ledger","rules":2}', {"deposit": 5, "to": "ann"}
+        for ledger in three:
+            ledger.start(program=released)
+        ledgers.insist(first.port, "PUT", "/calls/till/1", pay)
+        operator = f"--operator {self.id_of(first)}"
+        for ledger in first, second:
+            self.cluster.stop(ledger.name)
+            ledger.start(flags=operator)
+        second.append("not allowed", [activation])
+        ledgers.insist(second.port, "PUT", "/calls/till/2", pay)
+        ledgers.check_equal(three)
+        self.assertIn("any client can lock a caller out", self.cluster.log(first.name))
+
+        first.append("allowed", [activation])
+        self.assertEqual(sum(one["is_diverged"] for one in ledgers.next_checkpoint(three)), 1)
+        forgotten.wipe()
+        forgotten.start(first, operator)
+        ledgers.insist(forgotten.port, "PUT", f"/calls/till/{10**18 - 1}", pay | {"to": "eve"})
+        for ledger in first, second:
+            self.assertEqual(ledgers.insist(ledger.port, "PUT", "/calls/till/3", pay)["result"], {"balance": 15})
+        ledgers.check_equal(three)
+
+    def test_two_clients_of_one_member_do_not_vouch_for_a_checkpoint(self):
+        first, second, other, new = self.ledgers
+        for name, owned in ("acme", [first, second]), ("bolt", [other]):
+            clients = " ".join(f"--client {self.id_of(one)}" for one in owned)
+            self.cluster.run(f"twostep cluster members add {name} {clients} --yes --timeout 30s --cluster admin-0")
+        first.start()
+        second.start()
+        first.append("k", [deposit("ann")])
+        ledgers.check_equal([first, second])
+        new.start(first)
+        eventually("it lacks a witness", lambda: "each member once" in self.cluster.log(new.name))
+        self.assertNotIn("READY", self.cluster.log(new.name))
+        other.start()
+        self.assertEqual(new.accounts(), {"ann": 1})
