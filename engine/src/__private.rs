@@ -467,14 +467,28 @@ pub mod retention {
     };
 }
 
+/// Members, the keys of clients and the history, for the gateway, the tools and the simulator.
+pub mod members {
+    pub use crate::client::members::{Names, read_history, read_members};
+    pub use crate::execution::edits::{NewKeys, Rights};
+    pub use crate::execution::history::{Entry, Happening, Item, Named, OWN_MAX, SIGNED_MAX};
+    pub use crate::execution::members::names::{NAME_RULE, is_valid_name};
+    pub use crate::execution::members::{
+        ClientName, MEMBERS_MAX, Member, Owner, REKEY_PERIOD, REKEYS_MAX,
+    };
+    pub use crate::execution::retention::grace::GRACE_PERIOD;
+    pub use twostep_protocol::__private::{by_keys, name_client, named_client};
+}
+
 /// The requests of protocol version 5, usage and quotas, for the gateway, the tools and the simulator.
 pub mod quotas {
     pub use crate::client::appending::append_or_quota;
     pub use crate::client::quota::{call_cluster, check_quota_first};
     pub use crate::client::quota_watch::QuotaWatch;
     pub use crate::execution::cluster_request::{
-        ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit,
+        ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest,
     };
+    pub use crate::execution::edits::Edit;
     pub use crate::execution::settings::{AgreedSettings, REPAIR_BYTES_PER_S_MIN};
     pub use crate::execution::usage::ClientUsage;
     pub use crate::node::observe::usage::{usage_in_words, usage_lines};

@@ -5,14 +5,17 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use twostep_crypto::ClusterId;
+use twostep_crypto::{ClusterId, Identity};
 use twostep_engine::__private::retention::only_orders;
 use twostep_engine::__private::salvage::move_client;
+use twostep_engine::configuration::Configuration;
+use twostep_engine::node::cluster::{CLUSTER_FILE, IDENTITY_FILE};
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::{ClusterFile, RemoteCluster, testnet};
 use twostep_net::Address;
 
-use crate::admin::{confirm, in_words};
+use crate::admin::{Ownership, confirm, in_words, who_controls};
+use crate::fingerprint::fingerprint;
 use crate::node::{self, NodeArgs};
 use crate::output::quoted;
 
@@ -30,8 +33,8 @@ pub struct JoinArgs {
     /// command also runs that node, which waits until an admin adds it
     #[arg(long, value_name = "ADDRESS")]
     from: Option<Address>,
-    /// The expected cluster id, as printed by `twostep cluster show`. Without it, a first join asks
-    /// you to confirm the id
+    /// The expected fingerprint or cluster id, as printed by `twostep cluster show`. Without it, a
+    /// first join asks you to confirm the fingerprint
     #[arg(long, value_name = "ID", conflicts_with = "cluster")]
     id: Option<ClusterId>,
     /// Accept the cluster id without confirmation. Use it only if you trust the network and the
@@ -53,7 +56,13 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
     let now = remote.configuration();
     let id = now.shared_scope().cluster();
     print_line!("cluster {id}, epoch {}: {}", now.epoch(), in_words(now));
-    if let Some(file) = remote.unproved_file() {
+    show_control(&args.dir, now);
+    let first = match remote.unproved_file() {
+        Some(file) => fingerprint(file),
+        None => fingerprint(&ClusterFile::load(&args.dir.join(CLUSTER_FILE))?),
+    };
+    if let Some(file) = remote.unproved_file().filter(|_| args.id != Some(first)) {
+        print_notice!("fingerprint {first}");
         let encryption = if file.carrier.encryption { "on" } else { "off" };
         let (transport, tentative, lease) = (
             format!("{:?}", file.carrier.transport).to_lowercase(),
@@ -61,16 +70,18 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
             file.read_lease,
         );
         print_notice!(
-            "Ask an admin whether these are right, because the id does not cover them: transport = {transport}, encryption = {encryption}, tentative = {tentative}, read_lease = {lease}"
+            "Ask an admin whether these are right, because the id does not cover them, and only the fingerprint does: transport = {transport}, encryption = {encryption}, tentative = {tentative}, read_lease = {lease}"
         );
     }
     match args.id {
-        Some(wanted) if wanted != id => {
-            bail!("{address} belongs to another cluster than {wanted}; check the address")
+        Some(wanted) if wanted != id && wanted != first => {
+            bail!(
+                "{address} belongs to another cluster than {wanted}, or has other settings; check the address"
+            )
         }
         None if remote.unproved_file().is_some() && !args.yes => {
             print_notice!(
-                "Compare this id with the one that `twostep cluster show` prints for an admin, or pass it with --id"
+                "Compare this fingerprint with the one that `twostep cluster show` prints for an admin, or pass it with --id"
             );
             confirm()?;
         }
@@ -97,13 +108,15 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
         Some(_) => None,
         None => testnet::join(dir, file)?,
     };
-    let dir = quoted(dir);
     let configuration = &cluster.configuration;
     print_line!(
         "cluster {}: {}",
         configuration.cluster(),
         in_words(configuration)
     );
+    show_control(dir, configuration);
+    show_file(&cluster);
+    let dir = quoted(dir);
     if let Some(old_files) = old_files {
         print_notice!(
             "{dir} belongs to the restored cluster now, with the same keys. Restart the programs that use it. The files of the old cluster are in {}",
@@ -124,4 +137,39 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
         ),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Members have their names only once the cluster runs, so each must find its own admin here.
+fn show_control(dir: &Path, epoch: &Configuration) {
+    let own = Identity::load(&dir.join(IDENTITY_FILE)).ok();
+    let own = own.map(|identity| identity.public().client_id());
+    for line in who_controls(epoch, &Ownership::default(), own) {
+        print_notice!("{line}");
+    }
+}
+
+fn show_file(cluster: &ClusterFile) {
+    let (clients, admins) = (
+        cluster.configuration.clients(),
+        cluster.configuration.admins(),
+    );
+    let others = clients.len().saturating_sub(admins.identities.len());
+    let links = if cluster.carrier.encryption {
+        "encrypted"
+    } else {
+        "NOT encrypted"
+    };
+    print_notice!(
+        "Besides the admins, {others} clients may read and write. Connections are {links}."
+    );
+    for (client, _) in clients.iter().filter(|(_, entry)| entry.trusted) {
+        print_notice!("The nodes trust client {client}: if it lies, it can stop the order.");
+    }
+    if cluster.misbehaviour {
+        print_notice!("Nodes may be started to lie, so this cluster is only for tests.");
+    }
+    print_notice!(
+        "fingerprint {}\nCompare it with the other members. It covers the whole cluster file.",
+        fingerprint(cluster)
+    );
 }

@@ -6,10 +6,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use twostep_crypto::ClientId;
+use twostep_engine::__private::members::NewKeys;
 use twostep_engine::node::config::{CONFIG_FILE, config_text};
 use twostep_engine::node::program::Tunables;
 use twostep_engine::node::{ClientFolder, NodeOptions};
 
+use crate::admin::OfferedKeys;
 use crate::output::quoted;
 
 #[derive(Args)]
@@ -26,6 +29,10 @@ pub struct KeygenArgs {
     /// Create a directory for an admin: a client that may sign changes to the cluster
     #[arg(long, conflicts_with = "node")]
     admin: bool,
+    /// Create new keys for the existing client with this id, and print them with a proof for
+    /// `twostep cluster clients rekey`
+    #[arg(long = "for", value_name = "CLIENT", requires = "cluster", conflicts_with_all = ["node", "admin"])]
+    client: Option<ClientId>,
     #[command(flatten)]
     tunables: Tunables,
 }
@@ -38,6 +45,16 @@ pub fn run(args: &KeygenArgs) -> Result<ExitCode> {
         .node
         .then(|| args.tunables.apply_to_all(NodeOptions::default()))
         .transpose()?;
+    if let Some((client, known)) = args.client.zip(args.cluster.as_ref()) {
+        let folder = ClientFolder::create(&args.dir, known)?;
+        let scope = folder.cluster.configuration.shared_scope();
+        let keys = OfferedKeys(NewKeys::proved(&folder.identity, client, &scope));
+        print_line!("{keys}");
+        print_notice!(
+            "{dir} has new keys for client {client}. An admin replaces the old ones:\n  twostep cluster clients rekey {client} {keys} --cluster DIR/admin-0"
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
     let public = match &args.cluster {
         Some(known) => ClientFolder::create(&args.dir, known)?.identity.public(),
         None => ClientFolder::create_keys(&args.dir)?.public(),

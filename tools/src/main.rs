@@ -35,6 +35,7 @@ mod connection;
 mod consumers;
 mod doctor;
 mod exit;
+mod fingerprint;
 mod follow;
 mod gateway;
 mod guarded;

@@ -46,6 +46,7 @@ mod inbox;
 mod learners;
 mod long_wait;
 mod matching;
+pub(crate) mod members;
 mod notices;
 pub(crate) mod order_links;
 mod order_questions;

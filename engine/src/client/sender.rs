@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use twostep_crypto::{Identity, Scope, Signature};
+use twostep_protocol::__private::name_client;
 
 use super::ClientEffects;
 use super::sent_bundles::SentBundles;
@@ -36,6 +37,8 @@ pub(super) struct Sender {
     scope: Scope,
     identity: Arc<Identity>,
     keys: AuthenticatorKeys,
+    /// The client that its bundles name. It is the id of the keys until the learners say otherwise.
+    pub(super) named: ClientId,
     /// Always sign.
     signed: bool,
     /// Mode `lean`: add tags to signatures.
@@ -72,6 +75,7 @@ impl Sender {
                 - proof_bytes_max,
             tagged: BundleWriter::new(client),
             other: BundleWriter::new(client),
+            named: client,
             signed_for_now: false,
             is_forwarded: false,
             sent: SentBundles::new(),
@@ -80,6 +84,13 @@ impl Sender {
             identity,
             keys,
         }
+    }
+
+    /// The keys belong to this client. The bundles must be empty.
+    pub(super) fn name_client(&mut self, client: ClientId) {
+        self.named = client;
+        name_client(&mut self.tagged, client);
+        name_client(&mut self.other, client);
     }
 
     /// The proof for a request that is sent for the first time. Opens and retries use the proof of

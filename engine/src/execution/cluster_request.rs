@@ -11,14 +11,19 @@
 //! a new variant at the end. If it comes with a later protocol version, learners must answer it with
 //! `Malformed` before that version, as programs that cannot parse it do.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, Signable};
 
+use super::edits::{Edit, NewKeys};
+use super::history::Entry;
+use super::members::{ClientName, Member};
 use super::retention::setting::AdminSignature;
 use super::settings::AgreedSettings;
 use super::usage::ClientUsage;
-use crate::clients::ClientEntry;
 use crate::serialization::prefixed;
+use crate::types::ClientId;
 
 /// No earlier request of the kind `Admin` begins with this byte.
 const TAG: u8 = b'c';
@@ -38,27 +43,30 @@ pub enum ClusterRequest {
     ListUsage { after: [u8; 16] },
     /// A read.
     ShowSettings,
+    /// An admin alone gives a client of its own member new keys.
+    Rekey {
+        /// One more than the changes that the member has made alone.
+        number: u64,
+        client: ClientId,
+        new: NewKeys,
+    },
+    /// A read.
+    ShowMembers,
+    /// A read of some clients above this one that have an owner or new keys. The answer is empty only
+    /// if there are none.
+    ListNames { after: ClientId },
+    /// The same for the entries of the history above this position.
+    ListHistory { after: u64 },
 }
 
 /// What admins sign. Learners make all edits, in this order, or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterChange {
-    /// One more than the changes of the clients and the nodes so far.
+    /// One more than the signed changes of the clients and the nodes so far.
     pub number: u64,
+    /// Learners refuse it after this agreed time. Seconds since 1970.
+    pub expires: u64,
     pub edits: Vec<Edit>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Edit {
-    /// Adds a client, or gives it other rights. `entry` is an encoded [`ClientEntry`].
-    SetClient { entry: Vec<u8>, reads_order: bool },
-    /// Sets or removes the quota of a listed client.
-    SetQuota {
-        client: [u8; 16],
-        bytes: Option<u64>,
-    },
-    /// Sets or removes the bound on the repair of each node.
-    SetRepairRate { bytes_per_s: Option<u64> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +76,9 @@ pub enum ClusterAnswer {
     IsQuotaFull(bool),
     Usage(Vec<ClientUsage>),
     Settings(AgreedSettings),
+    Members(BTreeMap<String, Member>),
+    Names(Vec<ClientName>),
+    History(Vec<Entry>),
 }
 
 /// Why a request has changed nothing.
@@ -88,17 +99,30 @@ pub enum ClusterRefusal {
     UnknownClient,
     /// The client is a learner of an ABCI chain, and must be able to order its blocks.
     Learner,
-}
-
-impl Edit {
-    pub fn set_client(entry: &ClientEntry, reads_order: bool) -> Edit {
-        let mut bytes = Vec::new();
-        entry.write(&mut bytes);
-        Edit::SetClient {
-            entry: bytes,
-            reads_order,
-        }
-    }
+    Expired,
+    BadName,
+    /// Another member has the name, or another client of the member has the label.
+    NameTaken,
+    TooManyMembers,
+    UnknownMember,
+    UnknownNode,
+    /// Nodes and admins change their keys with the epoch.
+    NodeOrAdmin,
+    /// A client, a node or an admin has the keys, or had them lately.
+    KeysTaken,
+    KeysUnproved,
+    /// The sender's member does not own the client.
+    NotOwner,
+    /// The member has made too many changes alone.
+    TooOften,
+    /// The expelled member would keep a node or an admin.
+    StillServes,
+    /// Another change of the nodes waits.
+    EpochWaits,
+    /// The nodes cannot run the next epoch, or too few learners stay.
+    BadEpoch,
+    /// The sender may not read the order.
+    Withheld,
 }
 
 impl Signable for ClusterChange {
@@ -138,16 +162,20 @@ impl ClusterRequest {
 }
 
 impl ClusterAnswer {
-    /// Replaces the content of `out`. Leaves out the last clients of a list that exceeds `bytes_max`.
+    /// Replaces the content of `out`. Leaves out the end of a list that exceeds `bytes_max`.
     pub(crate) fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
         loop {
             out.clear();
             postcard::to_extend(&self, out).expect("memory takes any answer");
-            match &mut self {
-                ClusterAnswer::Usage(all) if out.len() > bytes_max && all.len() > 1 => {
-                    all.truncate(all.len() / 2);
-                }
-                _ => return,
+            let is_shorter = out.len() > bytes_max
+                && match &mut self {
+                    ClusterAnswer::Usage(all) => halve(all),
+                    ClusterAnswer::Names(all) => halve(all),
+                    ClusterAnswer::History(all) => halve(all),
+                    _ => false,
+                };
+            if !is_shorter {
+                return;
             }
         }
     }
@@ -156,4 +184,11 @@ impl ClusterAnswer {
     pub fn parse(bytes: &[u8]) -> Option<ClusterAnswer> {
         postcard::from_bytes(bytes).ok()
     }
+}
+
+/// Keeps at least one item. Returns whether it has removed any.
+fn halve<T>(all: &mut Vec<T>) -> bool {
+    let before = all.len();
+    all.truncate(before.div_ceil(2));
+    all.len() < before
 }

@@ -68,6 +68,10 @@ impl EpochPlan {
         })
     }
 
+    pub fn successor(&self) -> &[u8] {
+        &self.successor
+    }
+
     pub fn next(&self) -> Option<&NextEpoch> {
         self.next.as_ref()
     }

@@ -1,30 +1,44 @@
 //! Executes a [`ClusterRequest`] on the list of clients and on the other replicated tables.
 
-use super::cluster_request::{ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest, Edit};
+use std::time::Duration;
+
+use super::cluster_request::{ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest};
+use super::edits::{Edit, NewKeys};
+use super::history::{Entry, Item, Named};
+use super::members::Members;
 use super::recent::SharedDecrees;
 use super::registry::Registry;
 use super::retention::setting::AdminSignature;
-use super::settings::REPAIR_BYTES_PER_S_MIN;
-use crate::clients::{ClientDirectory, ClientEntry};
-use crate::message::admin::ChangeRefused;
+use super::staging::{Copies, Staged};
+use super::state_machine::Context;
 use crate::types::ClientId;
 
 /// The most clients in one answer. A decree may hold many requests for a list.
 const PAGE_CLIENTS: usize = 256;
+const PAGE_ENTRIES: usize = 32;
 
-/// Executes an ordered request of `sender`.
+/// Executes an ordered request. Also returns the clients that have got new keys.
 pub(super) fn execute(
     registry: &mut Registry,
     tables: &SharedDecrees,
-    sender: ClientId,
+    context: &Context,
     request: &[u8],
-) -> ClusterAnswer {
-    match ClusterRequest::parse(request) {
-        Some(ClusterRequest::Change { change, signatures }) if is_admin(registry, sender) => {
-            apply(registry, tables, &change, &signatures)
-                .map_or_else(ClusterAnswer::Refused, |()| ClusterAnswer::Done)
+) -> (ClusterAnswer, Vec<ClientId>) {
+    let sender = context.client;
+    let done = match ClusterRequest::parse(request).filter(|_| registry.is_admin(sender)) {
+        Some(ClusterRequest::Change { change, signatures }) => {
+            apply(registry, tables, context, &change, &signatures)
         }
-        _ => read(registry, tables, sender, request),
+        Some(ClusterRequest::Rekey {
+            number,
+            client,
+            new,
+        }) => rekey_alone(registry, tables, context, number, client, new),
+        _ => return (read(registry, tables, sender, request), Vec::new()),
+    };
+    match done {
+        Ok(rekeyed) => (ClusterAnswer::Done, rekeyed),
+        Err(refusal) => (ClusterAnswer::Refused(refusal), Vec::new()),
     }
 }
 
@@ -35,14 +49,29 @@ pub(super) fn read(
     sender: ClientId,
     request: &[u8],
 ) -> ClusterAnswer {
-    let usage = tables.usage();
+    let members = registry.members();
     match ClusterRequest::parse(request) {
         Some(ClusterRequest::ShowSettings) => ClusterAnswer::Settings(*tables.settings()),
         Some(ClusterRequest::IsQuotaFull) => ClusterAnswer::IsQuotaFull(
-            usage.room(sender) == Some(0) && !registry.makes_blocks(sender),
+            tables.usage().room(sender) == Some(0) && !registry.makes_blocks(sender),
         ),
-        Some(_) if !is_admin(registry, sender) => ClusterAnswer::Refused(ClusterRefusal::NotAdmin),
+        Some(ClusterRequest::ShowMembers) => ClusterAnswer::Members(members.all().clone()),
+        Some(ClusterRequest::ListNames { .. } | ClusterRequest::ListHistory { .. })
+            if registry.roster().is_order_withheld(sender) && !registry.is_admin(sender) =>
+        {
+            ClusterAnswer::Refused(ClusterRefusal::Withheld)
+        }
+        Some(ClusterRequest::ListNames { after }) => {
+            ClusterAnswer::Names(members.names_after(after, PAGE_CLIENTS))
+        }
+        Some(ClusterRequest::ListHistory { after }) => {
+            let history = tables.history();
+            let entries = history.after(after).take(PAGE_ENTRIES);
+            ClusterAnswer::History(entries.map(|it| (**it).clone()).collect())
+        }
+        Some(_) if !registry.is_admin(sender) => ClusterAnswer::Refused(ClusterRefusal::NotAdmin),
         Some(ClusterRequest::ListUsage { after }) => {
+            let usage = tables.usage();
             // Before the first decree of version 5, each learner still has figures of its own.
             let len = if usage.is_replicated() {
                 PAGE_CLIENTS
@@ -51,83 +80,119 @@ pub(super) fn read(
             };
             ClusterAnswer::Usage(usage.usages_after(ClientId(after)).take(len).collect())
         }
-        Some(ClusterRequest::Change { .. }) | None => {
+        Some(ClusterRequest::Change { .. } | ClusterRequest::Rekey { .. }) | None => {
             ClusterAnswer::Refused(ClusterRefusal::Malformed)
         }
     }
 }
 
-fn is_admin(registry: &Registry, client: ClientId) -> bool {
-    registry.configuration().admins().get(client).is_some()
+/// An entry of the history for the request of `context`. Without `signers`, its sender has acted alone.
+pub(super) fn entry(
+    context: &Context,
+    signers: Option<&[ClientId]>,
+    items: Vec<Item>,
+    members: &Members,
+) -> Entry {
+    let alone = [context.client];
+    let authors = signers.unwrap_or(&alone).iter();
+    Entry {
+        position: 0,
+        decree: context.decree.0,
+        time: context.time.0,
+        is_signed: signers.is_some(),
+        signers: authors.map(|it| Named::of(*it, members)).collect(),
+        items,
+        omitted: 0,
+    }
 }
 
 fn apply(
     registry: &mut Registry,
     tables: &SharedDecrees,
+    context: &Context,
     change: &ClusterChange,
     signatures: &[AdminSignature],
-) -> Result<(), ClusterRefusal> {
-    let next = registry.clients().changes() + 1;
+) -> Result<Vec<ClientId>, ClusterRefusal> {
+    let next = registry.signed_changes() + 1;
     if change.number != next {
         return Err(ClusterRefusal::Number { next });
     }
-    if !AdminSignature::suffice(signatures, change, registry.configuration()) {
-        return Err(ClusterRefusal::TooFewSignatures);
+    if Duration::from_nanos(context.time.0).as_secs() > change.expires {
+        return Err(ClusterRefusal::Expired);
     }
-    let mut clients = registry.clients().clone();
-    for edit in &change.edits {
-        stage(registry, &mut clients, edit)?;
+    let signers = AdminSignature::enough_signers(signatures, change, registry.configuration());
+    let signers = signers.ok_or(ClusterRefusal::TooFewSignatures)?;
+    let mut staged = Staged::new(registry, context.decree);
+    let items = change.edits.iter().map(|edit| staged.edit(edit));
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    let Copies {
+        clients,
+        members,
+        plan,
+    } = staged.copies;
+    // A change may give its signers their first names, or expel them.
+    let mut entry = entry(context, Some(&signers), items, registry.members());
+    for signer in entry.signers.iter_mut().filter(|it| it.owner.is_none()) {
+        *signer = Named::of(signer.client, &members);
     }
-    registry.replace_clients(clients).map_err(|why| match why {
-        ChangeRefused::Full { max } => ClusterRefusal::Full { max },
-        _ => ClusterRefusal::Malformed,
-    })?;
+    registry.replace(context.decree, clients, members, plan)?;
     // Nothing can fail from here on.
+    let client_of = |id: &ClientId| registry.members().keys.client_of(*id);
+    let mut rekeyed = Vec::new();
     for edit in &change.edits {
-        match *edit {
-            Edit::SetClient { .. } => {}
-            Edit::SetQuota { client, bytes } => tables.usage().set_quota(ClientId(client), bytes),
+        match edit {
+            Edit::SetQuota { client, bytes } => tables.usage().set_quota(client_of(client), *bytes),
             Edit::SetRepairRate { bytes_per_s } => {
-                tables.settings().repair_bytes_per_s = bytes_per_s;
+                tables.settings().repair_bytes_per_s = *bytes_per_s;
             }
+            Edit::Release { client, consumer } => {
+                tables
+                    .retention()
+                    .release(client_of(client), consumer.as_deref());
+            }
+            Edit::Rekey { client, .. } => rekeyed.push(client_of(client)),
+            _ => {}
         }
     }
-    Ok(())
+    tables.history().push(entry, registry.members());
+    Ok(rekeyed)
 }
 
-/// Checks an edit, and makes it in a copy of the list.
-fn stage(
-    registry: &Registry,
-    clients: &mut ClientDirectory,
-    edit: &Edit,
-) -> Result<(), ClusterRefusal> {
-    let restricted = match *edit {
-        Edit::SetClient {
-            ref entry,
-            reads_order,
-        } => {
-            let entry = entry[..].try_into().ok().and_then(ClientEntry::read);
-            let entry = entry.ok_or(ClusterRefusal::Malformed)?;
-            if reads_order {
-                clients.set(entry);
-            } else {
-                clients.set_without_order(entry);
-            }
-            entry.read_only.then(|| entry.public.client_id())
-        }
-        Edit::SetQuota { bytes: Some(0), .. }
-        | Edit::SetRepairRate {
-            bytes_per_s: Some(..REPAIR_BYTES_PER_S_MIN),
-        } => return Err(ClusterRefusal::Malformed),
-        Edit::SetRepairRate { .. } => None,
-        Edit::SetQuota { client, bytes } => {
-            let client = ClientId(client);
-            clients.get(client).ok_or(ClusterRefusal::UnknownClient)?;
-            bytes.map(|_| client)
-        }
-    };
-    if restricted.is_some_and(|client| registry.makes_blocks(client)) {
-        return Err(ClusterRefusal::Learner);
+fn rekey_alone(
+    registry: &mut Registry,
+    tables: &SharedDecrees,
+    context: &Context,
+    number: u64,
+    client: ClientId,
+    new: NewKeys,
+) -> Result<Vec<ClientId>, ClusterRefusal> {
+    let known = registry.members();
+    let name = known.member_of(context.client);
+    let name = name.filter(|name| known.member_of(client) == Some(name));
+    let name = name.ok_or(ClusterRefusal::NotOwner)?;
+    let mut member = known.all()[name].clone();
+    let next = member.changes + 1;
+    if number != next {
+        return Err(ClusterRefusal::Number { next });
     }
-    Ok(())
+    if !member.count_change(context.time) {
+        return Err(ClusterRefusal::TooOften);
+    }
+    // Otherwise it could take keys that a signed change is about to add, and so void that change.
+    if new.proof.is_none() {
+        return Err(ClusterRefusal::KeysUnproved);
+    }
+    let mut staged = Staged::new(registry, context.decree);
+    let item = staged.edit(&Edit::Rekey { client, new })?;
+    let Copies {
+        clients,
+        mut members,
+        ..
+    } = staged.copies;
+    *members.get_mut(name).expect("it owns the client") = member;
+    members.unsigned_changes += 1;
+    let entry = entry(context, None, vec![item], &members);
+    registry.replace(context.decree, clients, members, None)?;
+    tables.history().push(entry, registry.members());
+    Ok(vec![client])
 }

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
+use crate::execution::history::History;
+use crate::execution::members::Members;
 use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
 use crate::execution::retention::{self, RetentionFrame, RetentionTable};
 use crate::execution::settings::AgreedSettings;
@@ -39,6 +41,8 @@ pub struct OpenTransactions {
     pub(super) loaded_retention: RetentionTable,
     pub(super) loaded_usage: UsageTable,
     pub(super) loaded_settings: AgreedSettings,
+    pub(super) loaded_members: Members,
+    pub(super) loaded_history: History,
 }
 
 /// The open transactions after one decree.
@@ -133,6 +137,11 @@ impl OpenTransactions {
             match TableFrame::parse(table)? {
                 Some(TableFrame::Usage(frame)) => self.loaded_usage.feed(frame),
                 Some(TableFrame::Settings(settings)) => self.loaded_settings = settings,
+                Some(TableFrame::Members(frame)) => self.loaded_members.feed(frame),
+                Some(TableFrame::History(entry)) => self.loaded_history.feed(entry),
+                Some(TableFrame::Grace(id, grace)) => {
+                    self.loaded_retention.graces.insert(id, grace);
+                }
                 None => {}
             }
             return Ok(());

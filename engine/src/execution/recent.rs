@@ -11,7 +11,9 @@ use std::time::Duration;
 use twostep_net::WakeUp;
 
 use super::changes::{ChangedKeys, Ranges};
+use super::history::History;
 use super::link::{Link, Summary};
+use super::members::Members;
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::retention::RetentionTable;
 use super::retention::weight::{Tally, Weight};
@@ -62,6 +64,8 @@ struct Watched {
     retention: Mutex<RetentionTable>,
     usage: Mutex<UsageTable>,
     settings: Mutex<AgreedSettings>,
+    members: Mutex<Arc<Members>>,
+    history: Mutex<History>,
 }
 
 #[derive(Debug, Default)]
@@ -329,6 +333,16 @@ impl SharedDecrees {
     /// Only the executor changes them.
     pub(crate) fn settings(&self) -> MutexGuard<'_, AgreedSettings> {
         lock(&self.0.settings)
+    }
+
+    /// The executor's table, after its last change.
+    pub(crate) fn members(&self) -> MutexGuard<'_, Arc<Members>> {
+        lock(&self.0.members)
+    }
+
+    /// Only the executor changes it.
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        lock(&self.0.history)
     }
 
     fn on_step(&self, recent: &mut Recent) {

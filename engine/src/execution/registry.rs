@@ -14,6 +14,8 @@ use twostep_protocol::__private::Rule;
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::{EpochPlan, PlannedSuccessor};
+use crate::execution::members::Members;
+use crate::execution::members::roster::Roster;
 use crate::execution::safe_change;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
 use crate::message::{DroppedEnd, EpochDecision, NextEpoch};
@@ -31,6 +33,7 @@ pub struct Registry {
     admins: Arc<Admins>,
     list_bytes_max: usize,
     clients: Arc<ClientDirectory>,
+    members: Arc<Members>,
     plan: Option<EpochPlan>,
     /// Follows the plan.
     pub planned: PlannedSuccessor,
@@ -53,6 +56,7 @@ impl Registry {
             admins: Arc::clone(configuration.admins()),
             list_bytes_max: configuration.limits().body_bytes_max as usize,
             clients: Arc::clone(configuration.clients()),
+            members: Arc::default(),
             plan: None,
             planned: PlannedSuccessor::default(),
             dropped: Vec::new(),
@@ -67,8 +71,31 @@ impl Registry {
         &self.configuration
     }
 
+    /// By the ids of their keys.
     pub fn clients(&self) -> &ClientDirectory {
         &self.clients
+    }
+
+    pub fn members(&self) -> &Arc<Members> {
+        &self.members
+    }
+
+    /// The clients by their own ids.
+    #[inline]
+    pub fn roster(&self) -> Roster<'_> {
+        Roster {
+            list: &self.clients,
+            members: &self.members,
+        }
+    }
+
+    pub fn is_admin(&self, client: ClientId) -> bool {
+        self.admins.get(self.roster().keys_of(client)).is_some()
+    }
+
+    /// What the number of the next signed change follows.
+    pub fn signed_changes(&self) -> u64 {
+        self.clients.changes() - self.members.unsigned_changes
     }
 
     pub fn shared_clients(&self) -> &Arc<ClientDirectory> {
@@ -83,9 +110,9 @@ impl Registry {
         if self.configuration.model() == FaultModel::Lean
             || has_changed && Rule::ListedClients.holds_in(self.configuration.version())
         {
-            return self.clients.get(client).is_some();
+            return self.roster().get(client).is_some();
         }
-        !self.clients.has_revoked(client)
+        !self.roster().has_revoked(client)
     }
 
     /// Passes each new list on to this verifier, and the present one now.
@@ -152,8 +179,14 @@ impl Registry {
                 clients.count_change();
             }
         }
+        let mut members = (*self.members).clone();
+        if members.enter(configuration, &mut clients) {
+            clients.count_change();
+        }
+        members.follow(&clients);
         *self = Registry {
             clients: Arc::new(clients),
+            members: Arc::new(members),
             planned: self.planned.clone(),
             ..Registry::new(configuration)
         };
@@ -164,7 +197,7 @@ impl Registry {
     }
 
     /// Adds the clients of the cluster that this one was restored from, but not its nodes. A client that
-    /// both list has its new rights.
+    /// both list has its new rights, and keeps the keys that have replaced those in the new list.
     pub(super) fn inherit(&mut self, old: &Registry) -> Result<(), ChangeRefused> {
         let mut clients = (*old.clients).clone();
         if let Some(plan) = &old.plan {
@@ -173,15 +206,16 @@ impl Registry {
         for member in old.configuration.members() {
             clients.revoke(member.public.client_id());
         }
-        self.clients
-            .iter()
-            .for_each(|(_, entry)| clients.set(*entry));
-        self.check_room(&clients)?;
-        // Nodes that do not execute fetch the list only if it has changed.
-        clients.count_change();
-        self.clients = Arc::new(clients);
-        self.publish();
-        Ok(())
+        let mut members = (*old.members).clone();
+        members.drop_nodes();
+        for (keys, entry) in self.clients.iter() {
+            if self.admins.get(keys).is_some() && members.keys.are_replaced(keys) {
+                members.keys.forget(members.keys.client_of(keys));
+            }
+            clients.set(members.keys.with_present_keys(*entry, &clients));
+        }
+        // This counts as a change: nodes that do not execute fetch the list only after one.
+        self.replace(Decree::NONE, clients, members, None)
     }
 
     /// Lists the learners of this epoch as clients, so that they can order the blocks of a chain.
@@ -213,7 +247,12 @@ impl Registry {
     }
 
     /// Takes the content of a snapshot.
-    pub fn install(&mut self, (plan, clients): (Option<EpochPlan>, ClientDirectory)) {
+    pub fn install(
+        &mut self,
+        (plan, clients): (Option<EpochPlan>, ClientDirectory),
+        members: Members,
+    ) {
+        self.members = Arc::new(members);
         self.plan = plan;
         self.dropped.clear();
         self.clients = Arc::new(clients);
@@ -233,7 +272,8 @@ impl Registry {
         }
     }
 
-    /// Executes a request and appends the reply, of at most `bytes_max`. Returns the client that it revokes.
+    /// Executes a request of the keys `client`, and appends the reply, of at most `bytes_max`. Returns the
+    /// keys that it revokes.
     pub fn execute(
         &mut self,
         decree: Decree,
@@ -271,7 +311,7 @@ impl Registry {
         match request? {
             AdminRequest::Ready => {
                 self.ready(decree, client)?;
-                let changes = self.clients.changes();
+                let changes = self.signed_changes();
                 Ok((AdminReply::Done { changes }, None))
             }
             AdminRequest::Snapshot => {
@@ -284,7 +324,7 @@ impl Registry {
             AdminRequest::Change(signed) => {
                 self.check(&signed)?;
                 let revoked = self.change(decree, signed.numbered.change)?;
-                let changes = self.clients.changes();
+                let changes = self.signed_changes();
                 self.publish();
                 Ok((AdminReply::Done { changes }, revoked))
             }
@@ -297,7 +337,7 @@ impl Registry {
             clients.filter(|(client, _)| !only_withheld || self.clients.is_order_withheld(*client));
         let clients = clients.take(AdminReply::page_len(bytes_max));
         AdminReply::Page {
-            changes: self.clients.changes(),
+            changes: self.signed_changes(),
             all: u32::try_from(self.clients.len()).expect("the list fits a message"),
             clients: clients.map(|(_, entry)| *entry).collect(),
         }
@@ -308,7 +348,7 @@ impl Registry {
             numbered,
             signatures,
         } = signed;
-        let next = self.clients.changes() + 1;
+        let next = self.signed_changes() + 1;
         if numbered.number != next {
             return Err(ChangeRefused::Number { next });
         }
@@ -332,9 +372,20 @@ impl Registry {
     fn change(
         &mut self,
         decree: Decree,
-        change: Change,
+        mut change: Change,
     ) -> Result<Option<ClientId>, ChangeRefused> {
         let mut clients = (*self.clients).clone();
+        let mut members = (*self.members).clone();
+        // Keys may have been replaced since the admins signed.
+        let keys = &mut members.keys;
+        match &mut change {
+            Change::RevokeClient(id) => *id = keys.keys_of(keys.client_of(*id)),
+            Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
+                **entry = keys.with_present_keys(**entry, &clients);
+            }
+            Change::Withdraw => members.drop_plan(&self.configuration),
+            Change::NextEpoch(_) => {}
+        }
         let silenced = match &change {
             Change::RevokeClient(client) => Some(*client),
             Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
@@ -357,19 +408,15 @@ impl Registry {
                 None
             }
             change @ (Change::NextEpoch(_) | Change::Withdraw) => {
-                let mut plan = self.next_plan(decree, change)?;
+                let plan = self.next_plan(decree, &change)?;
                 if let Some(before) = &self.plan {
                     before.dismiss(&self.configuration, &mut clients);
                 }
-                if let Some(plan) = &mut plan {
+                if let Some(plan) = &plan {
                     plan.admit(&mut clients);
-                    plan.decide(decree, &self.configuration);
                 }
                 self.check_room(&clients)?;
-                let before = self.next();
-                self.drop_end(decree);
-                self.plan = plan;
-                self.decided |= before != self.next();
+                self.set_plan(decree, plan);
                 None
             }
             Change::RevokeClient(client) if self.admins.get(client).is_some() => {
@@ -389,9 +436,25 @@ impl Registry {
                 Some(client)
             }
         };
-        clients.count_change();
-        self.clients = Arc::new(clients);
+        self.take(clients, members);
         Ok(revoked)
+    }
+
+    fn set_plan(&mut self, decree: Decree, mut plan: Option<EpochPlan>) {
+        if let Some(plan) = &mut plan {
+            plan.decide(decree, &self.configuration);
+        }
+        let before = self.next();
+        self.drop_end(decree);
+        self.plan = plan;
+        self.decided |= before != self.next();
+    }
+
+    /// Counts a change.
+    fn take(&mut self, mut clients: ClientDirectory, mut members: Members) {
+        clients.count_change();
+        members.follow(&clients);
+        (self.clients, self.members) = (Arc::new(clients), Arc::new(members));
     }
 
     /// Whether the client is a learner of an ABCI chain, which must stay able to write.
@@ -401,14 +464,19 @@ impl Registry {
         self.has_learners && learners.any(|one| one.public.client_id() == client)
     }
 
-    /// Takes an edited copy of the list as the next change, if it fits.
-    pub(super) fn replace_clients(
+    /// Takes edited copies as the next change, if the list fits.
+    pub(super) fn replace(
         &mut self,
-        mut clients: ClientDirectory,
+        decree: Decree,
+        clients: ClientDirectory,
+        members: Members,
+        plan: Option<EpochPlan>,
     ) -> Result<(), ChangeRefused> {
         self.check_room(&clients)?;
-        clients.count_change();
-        self.clients = Arc::new(clients);
+        if plan.is_some() {
+            self.set_plan(decree, plan);
+        }
+        self.take(clients, members);
         self.publish();
         Ok(())
     }
@@ -424,33 +492,68 @@ impl Registry {
     fn next_plan(
         &self,
         decree: Decree,
-        change: Change,
+        change: &Change,
     ) -> Result<Option<EpochPlan>, ChangeRefused> {
+        if let Change::NextEpoch(successor) = change {
+            return Ok(Some(self.plan_epoch(decree, successor, &self.members)?.0));
+        }
+        self.check_not_over(decree)?;
+        let planned = self.plan.as_ref().map(|_| None);
+        planned.ok_or(ChangeRefused::NothingToWithdraw)
+    }
+
+    fn check_not_over(&self, decree: Decree) -> Result<(), ChangeRefused> {
         let next = self.plan.as_ref().and_then(EpochPlan::next);
         if next.is_some_and(|next| !next.ending.goes_on_after(decree)) {
             return Err(ChangeRefused::Over);
         }
-        let Change::NextEpoch(successor) = change else {
-            let planned = self.plan.as_ref().map(|_| None);
-            return planned.ok_or(ChangeRefused::NothingToWithdraw);
-        };
+        Ok(())
+    }
+
+    /// The plan for an encoded successor, and the epoch that it defines.
+    pub(super) fn plan_epoch(
+        &self,
+        decree: Decree,
+        successor: &[u8],
+        members: &Members,
+    ) -> Result<(EpochPlan, Configuration), ChangeRefused> {
+        self.check_not_over(decree)?;
         // In version 1 it takes the place of the change that waits.
         if self.plan.is_some() && Rule::OneWaitingChange.holds_in(self.configuration.version()) {
             return Err(ChangeRefused::Over);
         }
+        let now = &self.configuration;
+        let possible = self
+            .epoch_of(successor, decree)
+            .ok_or(ChangeRefused::Successor)?;
+        safe_change::check(now, &possible).map_err(|_| ChangeRefused::Unsafe)?;
+        let admins = possible.admins().identities.iter();
+        let joining = possible.nodes().minus(possible.stayed());
+        let joining = joining.iter().filter_map(|node| possible.member(node));
+        // The list would take them back.
+        let mut listed = admins.clone().chain(joining.map(|node| &node.public));
+        if listed.any(|public| members.keys.are_replaced(public.client_id())) {
+            return Err(ChangeRefused::Successor);
+        }
+        drop(listed);
+        let mut clients = (*self.clients).clone();
+        admins.for_each(|admin| clients.set(ClientEntry::new(*admin)));
+        self.check_room(&clients)?;
+        Ok((EpochPlan::new(now, successor)?, possible))
+    }
+
+    fn epoch_of(&self, successor: &[u8], decree: Decree) -> Option<Configuration> {
         let origin = Origin {
             decree,
             chain: Digest::ZERO,
         };
-        let now = &self.configuration;
-        let possible = now.succeed(&successor, origin, Arc::clone(&self.clients));
-        let possible = possible.map_err(|_| ChangeRefused::Successor)?;
-        safe_change::check(now, &possible).map_err(|_| ChangeRefused::Unsafe)?;
-        let mut clients = (*self.clients).clone();
-        let admins = possible.admins().identities.iter();
-        admins.for_each(|admin| clients.set(ClientEntry::new(*admin)));
-        self.check_room(&clients)?;
-        EpochPlan::new(now, &successor).map(Some)
+        let clients = Arc::clone(&self.clients);
+        self.configuration.succeed(successor, origin, clients).ok()
+    }
+
+    /// The planned epoch, but for its origin.
+    pub(super) fn planned_epoch(&self) -> Option<Configuration> {
+        self.epoch_of(self.plan.as_ref()?.successor(), Decree::NONE)
     }
 
     /// A node of the next epoch is ready to take part.

@@ -4,9 +4,14 @@
 //! A new table needs only a variant at the end, and a line in `OpenTransactions::feed`.
 
 use std::io;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::history::Entry;
+use super::members::MembersFrame;
+use super::retention::grace::Grace;
+use super::retention::wire::ConsumerId;
 use super::settings::AgreedSettings;
 use super::usage::UsageFrame;
 use crate::serialization::malformed_frame;
@@ -23,6 +28,9 @@ pub(super) enum TableFrame {
     Usage(UsageFrame),
     /// Absent while all settings have their defaults.
     Settings(AgreedSettings),
+    Members(MembersFrame),
+    History(Arc<Entry>),
+    Grace(ConsumerId, Grace),
 }
 
 impl TableFrame {
@@ -34,7 +42,7 @@ impl TableFrame {
     /// Reads what follows the prefix. Returns None for a table of a later protocol version. Only
     /// clients get that far, and they need no tables: nodes and mirrors refuse the version.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<TableFrame>> {
-        const KNOWN_TABLES: u8 = 2;
+        const KNOWN_TABLES: u8 = 5;
         if bytes.first().is_some_and(|table| *table >= KNOWN_TABLES) {
             return Ok(None);
         }

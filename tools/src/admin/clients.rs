@@ -1,4 +1,4 @@
-//! `twostep cluster clients`: lists, adds and revokes the clients of a running cluster.
+//! `twostep cluster clients`: lists, adds, rekeys and revokes the clients of a running cluster.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,24 +8,24 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::__private::Rule;
-use twostep_engine::__private::quotas::{ClientUsage, usage_in_words};
-use twostep_engine::client::Session;
+use twostep_engine::__private::quotas::{ClientUsage, Edit, usage_in_words};
+use twostep_engine::client::{Client, Session};
 use twostep_engine::clients::ClientEntry;
-use twostep_engine::configuration::Configuration;
 use twostep_engine::message::admin::Change;
 
+use super::edits;
+use super::explaining::show_change;
 use super::how::How;
-use super::members::show_change;
 use super::ordering::{page, propose, withheld};
-use super::quota;
-use super::quota_file::{ClientWithQuota, Quota};
+use super::ownership::Ownership;
+use super::quota::{self, Quota};
+use super::rekey::{self, OfferedKeys};
 use crate::connection::Connection;
 
 /// How many of the largest users follow the list.
 const LARGEST_USERS: usize = 20;
 
 #[derive(Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "it is parsed once")]
 pub enum ClientsCommand {
     /// List all clients, with their usage and quotas
     List {
@@ -66,14 +66,33 @@ pub enum ClientsCommand {
         #[command(flatten)]
         how: How,
     },
+    /// Give a client new keys. It keeps its id, producers, consumers and quota. An admin of the
+    /// client's member needs no other signature
+    Rekey {
+        /// The client's id, as shown by `twostep cluster clients list`
+        client: ClientId,
+        /// The new public keys, as printed by `twostep keygen --for CLIENT`
+        keys: OfferedKeys,
+        #[command(flatten)]
+        how: How,
+    },
+    /// Delete a client's consumers together with their backlog, also within the grace period
+    Release {
+        /// The client's id. It may be revoked
+        client: ClientId,
+        /// Delete only this consumer
+        #[arg(long, value_name = "NAME")]
+        consumer: Option<String>,
+        #[command(flatten)]
+        how: How,
+    },
 }
 
 pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     let (change, how) = match what {
         ClientsCommand::List { json } => {
-            return connection.with_session(async |client, session| {
-                list(session, &client.cluster().configuration, *json).await
-            });
+            return connection
+                .with_session(async |client, session| list(client, session, *json).await);
         }
         ClientsCommand::Add {
             keys,
@@ -91,12 +110,9 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                 sessions_max: *sessions,
             };
             if let Some(quota) = *quota {
-                let wanted = ClientWithQuota {
-                    entry,
-                    reads_order: !no_order,
-                    quota,
-                };
-                return quota::propose(connection, wanted, how);
+                edits::check_cluster(connection, "--quota")?;
+                let all = quota::edits(&entry, !no_order, quota);
+                return edits::propose(connection, edits::changes(connection)?, all, how);
             }
             if *no_order {
                 connection.follow()?;
@@ -118,23 +134,51 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
             (change(Box::new(entry)), how)
         }
         ClientsCommand::Revoke { client, how } => (Change::RevokeClient(*client), how),
+        ClientsCommand::Rekey { client, keys, how } => {
+            return rekey::run(connection, *client, keys.0.clone(), how);
+        }
+        ClientsCommand::Release {
+            client,
+            consumer,
+            how,
+        } => {
+            edits::check_cluster(connection, "a release")?;
+            let (client, consumer) = (*client, consumer.clone());
+            let all = vec![Edit::Release { client, consumer }];
+            return edits::propose(connection, edits::changes(connection)?, all, how);
+        }
     };
-    show_change(&connection.folder()?.cluster, &change)?;
+    let ownership = Ownership::read(connection)?;
+    show_change(&connection.folder()?.cluster, &change, &ownership)?;
+    if let ClientsCommand::Add { keys, .. } = what
+        && !ownership.members.is_empty()
+        && ownership.member_of(keys.client_id()).is_none()
+    {
+        print_notice!(
+            "  it belongs to no member; `twostep cluster members add NAME --client KEYS` adds it to one"
+        );
+    }
     how.ask_at_terminal()?;
     propose(connection, change, how)
 }
 
 /// Scripts read the lines of the list, so the figures of clients without a quota are a notice.
-fn show_largest(mut all: Vec<ClientUsage>) {
+fn show_largest(mut all: Vec<ClientUsage>, ownership: &Ownership) {
     let bytes = |one: &ClientUsage| one.appended_bytes.saturating_add(one.other_bytes);
     all.sort_by_key(|one| Reverse(bytes(one)));
     print_notice!("the largest users within the retention; --json has all:");
     for one in all.iter().take(LARGEST_USERS) {
-        print_notice!("  {}: {}", ClientId(one.client), usage_in_words(one));
+        print_notice!(
+            "  {}: {}",
+            ownership.in_words(ClientId(one.client)),
+            usage_in_words(one)
+        );
     }
 }
 
-async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<ExitCode> {
+async fn list(admin: &Client, session: &Session, as_json: bool) -> Result<ExitCode> {
+    let now = &admin.configuration();
+    let ownership = Ownership::ask(admin, session).await?;
     let mut after = ClientId([0; 16]);
     let mut usages: Option<BTreeMap<_, _>> = None;
     loop {
@@ -145,22 +189,25 @@ async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<E
         }
         let Some(last) = clients.last() else {
             if let Some(usages) = usages.filter(|_| !as_json) {
-                show_largest(usages.into_values().collect());
+                show_largest(usages.into_values().collect(), &ownership);
             }
             return Ok(ExitCode::SUCCESS);
         };
         after = last.public.client_id();
         for entry in &clients {
             let id = entry.public.client_id();
+            let client = ownership.names.client_of(id);
+            let owner = ownership.names.owner(client);
             let usage = usages.as_ref();
-            let usage = usage.map(|all| all.get(&id).copied().unwrap_or_default());
+            let usage = usage.map(|all| all.get(&client).copied().unwrap_or_default());
             if as_json {
                 let line = serde_json::json!({
-                    "client": id.to_string(), "keys": entry.public, "admin": now.admins().get(id).is_some(),
+                    "client": client.to_string(), "keys": entry.public, "admin": now.admins().get(id).is_some(),
                     "node": now.find(&entry.public).map(|node| node.0), "trusted": entry.trusted, "read_only": entry.read_only,
                     "no_order": withheld.contains(&id), "sessions": entry.sessions_max,
                     "appended_bytes": usage.map(|it| it.appended_bytes), "other_bytes": usage.map(|it| it.other_bytes),
                     "quota_bytes": usage.and_then(|it| it.quota_bytes),
+                    "member": owner.map(|it| &it.member), "label": owner.and_then(|it| it.label.as_ref()),
                 });
                 print_line!("{line}");
                 continue;
@@ -180,7 +227,10 @@ async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<E
             };
             let usage = usage.filter(|it| it.quota_bytes.is_some());
             let usage = usage.map_or_else(String::new, |it| format!("  {}", usage_in_words(&it)));
-            print_line!("{id}{admin}{node}{trusted}{read_only}{no_order}{sessions}{usage}");
+            let owner = owner.map_or_else(String::new, |it| format!("  ({it})"));
+            print_line!(
+                "{client}{admin}{node}{trusted}{read_only}{no_order}{sessions}{usage}{owner}"
+            );
         }
     }
 }

@@ -1,70 +1,79 @@
-//! Tells from the epochs of a cluster whether a command repeats a change that is done.
+//! `twostep cluster history`: who has changed the cluster, when, and how.
 
-use anyhow::{Context, Result};
-use twostep_crypto::PublicIdentity;
-use twostep_engine::client::Cluster;
-use twostep_engine::node::{ClientFolder, ClusterFile};
-use twostep_engine::types::NodeId;
-use twostep_net::Address;
+use std::process::ExitCode;
+use std::time::{Duration, UNIX_EPOCH};
 
-use super::members::{Edit, NewNode};
+use anyhow::Result;
+use serde_json::json;
+use twostep_engine::__private::members::{Entry, Happening, Item, read_history};
+use twostep_engine::__private::quotas::Edit;
 
-/// Whether the present epoch is as `edit` wants it, and an earlier one was not. An edit that was
-/// never needed repeats nothing: it gives the nodes new keys, or names a node that never existed.
-pub fn is_done(folder: &ClientFolder, edit: &Edit) -> Result<bool> {
-    let first = ClusterFile::load(&folder.cluster.path)?;
-    let mut epochs = vec![Cluster::new(&first.configuration, &first.nodes())];
-    let mut was_needed = false;
-    for birth in folder.births() {
-        was_needed |= !holds(&epochs, edit);
-        let next = epochs.last().and_then(|last| last.succeed(birth));
-        epochs.push(next.context("an epoch in the admin's folder is damaged")?);
+use super::edits::check_version;
+use crate::connection::Connection;
+
+pub fn run(connection: &Connection, as_json: bool) -> Result<ExitCode> {
+    check_version(connection, "the history")?;
+    let mut last = 0;
+    for_each(connection, |entry| {
+        let skipped = entry.position - std::mem::replace(&mut last, entry.position) - 1;
+        if skipped > 0 {
+            print_notice!(
+                "the cluster no longer has the {skipped} entries before {}",
+                entry.position
+            );
+        }
+        print(entry, as_json);
+    })?;
+    if last == 0 {
+        print_notice!("nobody has changed the cluster since it has protocol version 5");
     }
-    Ok(was_needed && holds(&epochs, edit))
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Whether the last of these epochs is as `edit` wants it.
-fn holds(epochs: &[Cluster], edit: &Edit) -> bool {
-    let cluster = epochs.last().expect("there is the first epoch");
-    let now = &cluster.configuration;
-    let is_at = |node: NodeId, address: &Address| {
-        now.nodes().contains(node) && cluster.nodes.contains(&(node, address.clone()))
-    };
-    let has_joined =
-        |new: &NewNode| find(epochs, &new.keys).is_some_and(|node| is_at(node, &new.address));
-    match edit {
-        Edit::Add(nodes) => nodes.iter().all(has_joined),
-        Edit::Remove(gone) => gone.iter().all(|node| {
-            let had = |epoch: &Cluster| epoch.configuration.nodes().contains(node);
-            !had(cluster) && epochs.iter().any(had)
-        }),
-        Edit::Replace(node, new) => find(epochs, &new.keys) == Some(*node) && has_joined(new),
-        Edit::Rekey(node, keys) => find(epochs, keys) == Some(*node),
-        Edit::Move(node, address) => is_at(*node, address),
-        Edit::Admins {
-            add,
-            remove,
-            needed,
-        } => {
-            let has_left = |admin: &_| {
-                let had = |epoch: &Cluster| epoch.configuration.admins().get(*admin).is_some();
-                !had(cluster) && epochs.iter().any(had)
+pub fn has_expelled(connection: &Connection, name: &str) -> Result<bool> {
+    let expels = |item: &Item| matches!(&item.what, Happening::Edited(Edit::Expel { member }) if member == name);
+    let mut found = false;
+    for_each(connection, |entry| found |= entry.items.iter().any(expels))?;
+    Ok(found)
+}
+
+fn for_each(connection: &Connection, mut each: impl FnMut(&Entry)) -> Result<()> {
+    connection.with_pool(async |pool| {
+        let mut after = 0;
+        loop {
+            let page = read_history(pool, after).await?;
+            let Some(last) = page.last() else {
+                return Ok(());
             };
-            add.iter()
-                .all(|keys| now.admins().identities.contains(keys))
-                && remove.iter().all(has_left)
-                && needed.is_none_or(|needed| needed == now.admins().needed)
+            after = last.position;
+            page.iter().for_each(&mut each);
         }
-        Edit::Set(settings, nodes) => {
-            settings.iter().all(|setting| setting.holds(now)) && nodes.iter().all(has_joined)
-        }
-    }
+    })
 }
 
-/// The present member that has or had these keys. Each epoch renews the keys of those that stay.
-fn find(epochs: &[Cluster], keys: &PublicIdentity) -> Option<NodeId> {
-    epochs.iter().fold(None, |found, epoch| {
-        let stayed = found.filter(|node| epoch.configuration.stayed().contains(*node));
-        stayed.or_else(|| epoch.configuration.find(keys))
-    })
+fn print(entry: &Entry, as_json: bool) {
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(entry.time));
+    if as_json {
+        let signers = entry.signers.iter().map(
+            |it| json!({"client": it.client, "member": it.owner.as_ref().map(|it| &it.member)}),
+        );
+        let line = json!({
+            "position": entry.position,
+            "time": time.to_string(),
+            "decree": entry.decree,
+            "is_signed": entry.is_signed,
+            "signers": Vec::from_iter(signers),
+            "changes": entry.changes(),
+        });
+        return print_line!("{line}");
+    }
+    print_line!(
+        "{}  {time}  decree {}  {}",
+        entry.position,
+        entry.decree,
+        entry.authors()
+    );
+    for change in entry.changes() {
+        print_line!("  {change}");
+    }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 
-use super::members::confirm;
+use super::epochs::confirm;
 
 #[derive(Args)]
 pub struct How {

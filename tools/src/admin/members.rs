@@ -1,355 +1,348 @@
-//! Plans the next epoch of a cluster: which nodes it has, what they do, and how many faults it bears.
+//! `twostep cluster members`: admits or expels an organisation with all that it owns, in one change.
 
-use std::io::{self, BufRead, IsTerminal};
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, bail, ensure};
+use clap::{Args, Subcommand};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::__private::{assign_roles, awaited_learners};
-use twostep_engine::client::Cluster;
-use twostep_engine::clients::Admins;
-use twostep_engine::configuration::{Configuration, Origin, Successor};
-use twostep_engine::execution::safe_change;
-use twostep_engine::message::admin::Change;
-use twostep_engine::node::{ClusterFile, roles_in_words};
-use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{Decree, Digest, NodeId, NodeSet};
-use twostep_net::Address;
+use twostep_engine::__private::members::{NAME_RULE, Owner, is_valid_name};
+use twostep_engine::__private::quotas::Edit;
+use twostep_engine::clients::{Admins, ClientEntry};
+use twostep_engine::configuration::{Configuration, Successor};
+use twostep_engine::node::testnet::nodes_of;
+use twostep_engine::types::{NodeId, NodeSet};
 
-use super::settings::{self, Setting};
+use super::copies::wait_for_copies;
+use super::epochs::{self, NewNode};
+use super::how::{Force, How};
+use super::ordering::find;
+use super::ownership::Ownership;
+use super::refusals::refused;
 use super::survey::Survey;
+use super::waiting::{Waiting, wait_for_epoch};
+use super::{edits, repeats};
 use crate::connection::Connection;
 
-/// How long nodes may take to say whether they have the state.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-
-/// Where the next epoch begins does not matter for what it is.
-const ORIGIN: Origin = Origin {
-    decree: Decree::NONE,
-    chain: Digest::ZERO,
-};
-
-/// What an admin wants to change.
-pub enum Edit {
-    Add(Vec<NewNode>),
-    Remove(NodeSet),
-    Replace(NodeId, NewNode),
-    Rekey(NodeId, PublicIdentity),
-    Move(NodeId, Address),
-    Admins {
-        add: Vec<PublicIdentity>,
-        remove: Vec<ClientId>,
+#[derive(Subcommand)]
+pub enum MembersCommand {
+    /// Admit a member with its nodes, admins and clients, or give a member more of them. Use it also
+    /// to name the owners of existing ones
+    Add(AddArgs),
+    /// Expel a member: remove its nodes and admins, and revoke its clients
+    Expel {
+        /// The member's name
+        #[arg(value_parser = name)]
+        name: String,
+        /// How many admins must sign each later change [default: as many as now, or all that stay]
+        #[arg(long, value_name = "N")]
         needed: Option<usize>,
+        #[command(flatten)]
+        how: How,
+        #[command(flatten)]
+        force: Force,
     },
-    Set(Vec<Setting>, Vec<NewNode>),
 }
 
-/// A node to come: `ADDRESS,KEYS`.
+#[derive(Args)]
+pub struct AddArgs {
+    /// The member's name
+    #[arg(value_parser = name)]
+    name: String,
+    /// The number of an existing node, or the address and public keys of a new one. You can repeat
+    /// this flag
+    #[arg(long = "node", value_name = "NODE|ADDRESS,KEYS")]
+    nodes: Vec<NodeArg>,
+    /// The public keys of a new or existing admin. You can repeat this flag
+    #[arg(long = "admin", value_name = "KEYS")]
+    admins: Vec<PublicIdentity>,
+    /// The id of an existing client or admin, or the public keys of a new client. A label may follow,
+    /// as in `KEYS=gateway`. You can repeat this flag
+    #[arg(long = "client", value_name = "CLIENT|KEYS[=LABEL]")]
+    clients: Vec<ClientArg>,
+    /// How many admins must sign each later change [default: as many as now, but a majority stays one]
+    #[arg(long, value_name = "N")]
+    needed: Option<usize>,
+    #[command(flatten)]
+    how: How,
+    #[command(flatten)]
+    force: Force,
+}
+
 #[derive(Clone)]
-pub struct NewNode {
-    pub address: Address,
-    pub keys: PublicIdentity,
+enum NodeArg {
+    Present(u16),
+    New(Box<NewNode>),
 }
 
-impl FromStr for NewNode {
+#[derive(Clone)]
+struct ClientArg {
+    id: ClientId,
+    keys: Option<PublicIdentity>,
+    label: Option<String>,
+}
+
+pub fn name(text: &str) -> Result<String, String> {
+    match is_valid_name(text) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("{NAME_RULE}, found \"{}\"", text.escape_default())),
+    }
+}
+
+impl FromStr for NodeArg {
     type Err = String;
-    fn from_str(text: &str) -> Result<NewNode, String> {
-        let (address, keys) = text.split_once(',').ok_or(
-            "expected ADDRESS,KEYS: where the node listens, and the keys that `twostep keygen --node` printed",
-        )?;
-        Ok(NewNode {
-            address: address
-                .parse()
-                .map_err(|error| format!("{address}: {error}"))?,
-            keys: keys.parse().map_err(|error| format!("{keys}: {error}"))?,
+
+    fn from_str(text: &str) -> Result<NodeArg, String> {
+        match text.parse() {
+            Ok(node) => Ok(NodeArg::Present(node)),
+            Err(_) => Ok(NodeArg::New(Box::new(text.parse()?))),
+        }
+    }
+}
+
+impl FromStr for ClientArg {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ClientArg, String> {
+        let (client, label) = text
+            .split_once('=')
+            .map_or((text, None), |(one, it)| (one, Some(it)));
+        let keys = client.parse::<PublicIdentity>().ok();
+        let id = keys
+            .map(|it| it.client_id())
+            .or_else(|| client.parse().ok());
+        Ok(ClientArg {
+            id: id.ok_or("expected an id from `twostep cluster clients list`, or the keys that `twostep keygen` printed")?,
+            keys,
+            label: label.map(name).transpose()?,
         })
     }
 }
 
-/// Prints the nodes of a cluster.
-pub fn show(cluster: &Cluster, leader: Option<NodeId>) -> ExitCode {
-    let now = &cluster.configuration;
-    print_line!("epoch {}: {}", now.epoch(), in_words(now));
-    for node in now.nodes().iter() {
-        let member = now.member(node).expect("it is a node of the cluster");
-        let address = address_of(cluster, node);
-        let leads = if Some(node) == leader { "  leads" } else { "" };
-        print_line!(
-            "  node {node}  {address}  {}{leads}",
-            roles_in_words(member.roles)
-        );
-    }
-    settings::show(now);
-    ExitCode::SUCCESS
-}
-
-/// The mode, the nodes, and how many faults they bear.
-pub fn in_words(configuration: &Configuration) -> String {
-    let (f, nodes) = (configuration.f(), configuration.nodes().len());
-    let bears = match configuration.model() {
-        FaultModel::Crash => "may fail, none may lie",
-        FaultModel::Fab | FaultModel::Lean => "may fail or lie",
-    };
-    let mode = configuration.model();
-    format!("mode {mode}, {nodes} nodes: {f} {bears}")
-}
-
-fn address_of(cluster: &Cluster, node: NodeId) -> String {
-    let mut nodes = cluster.nodes.iter();
-    let found = nodes.find(|(other, _)| *other == node);
-    found.map_or_else(String::new, |(_, address)| address.to_string())
-}
-
-/// Waits until enough nodes have the state that go on with it. Each connection tells it anew.
-pub fn wait_for_state(
-    connection: &Connection,
-    next: impl Fn(&Cluster) -> Result<Successor>,
-) -> Result<()> {
-    connection.follow()?;
-    let until = Instant::now() + connection.timeout;
-    let mut told = false;
-    loop {
-        let lacking = connection.with_client(async |client| {
-            let now = client.cluster();
-            let next = next(&now)?;
-            let lacking =
-                |cluster: &Cluster| awaited_learners(&now.configuration, &next, cluster.with_state);
-            let enough = |cluster: &Cluster| lacking(cluster).is_empty();
-            let known = tokio::time::timeout(ANSWER_WITHIN, client.wait_for_cluster(enough)).await;
-            Ok(known.is_err().then(|| lacking(&client.cluster())))
-        })?;
-        let Some(lacking) = lacking else {
-            return Ok(());
-        };
-        let nodes: Vec<String> = lacking.iter().map(|node| node.to_string()).collect();
-        let nodes = nodes.join(", ");
-        if Instant::now() > until {
-            bail!(
-                "too few nodes would have the state: {nodes} are down, or still fetch it. Wait until they are ready, or replace them first"
-            );
+pub fn run(what: &MembersCommand, connection: &Connection) -> Result<ExitCode> {
+    edits::check_cluster(connection, "a member")?;
+    let changes = edits::changes(connection)?;
+    let ownership = Ownership::read(connection)?;
+    match what {
+        MembersCommand::Add(args) => add(connection, changes, &ownership, args),
+        MembersCommand::Expel { name, .. } if !ownership.members.contains_key(name) => {
+            say_absent(connection, name)
         }
-        if !std::mem::replace(&mut told, true) {
-            print_notice!("waiting for nodes {nodes}: they are down, or still fetch the state");
-        }
-    }
-}
-
-/// Plans the change, shows what it means, and asks unless `yes`.
-pub fn plan(survey: &Survey, edit: &Edit, yes: bool) -> Result<Change> {
-    let cluster = &survey.cluster;
-    let mut next = successor(cluster, edit)?;
-    survey.renew(&mut next);
-    let bytes = encode(&next, edit);
-    let after = check(survey, &bytes)?;
-    explain(cluster, &after, &next);
-    if !yes {
-        confirm()?;
-    }
-    Ok(Change::NextEpoch(bytes))
-}
-
-pub fn encode(next: &Successor, edit: &Edit) -> Vec<u8> {
-    match edit {
-        Edit::Set(all, _) if all.iter().any(|one| matches!(one, Setting::Time)) => {
-            next.to_bytes_setting_back(settings::wall_clock())
-        }
-        _ => next.to_bytes(),
-    }
-}
-
-/// The epoch that an encoded successor defines, if the nodes can run it.
-pub fn check(survey: &Survey, successor: &[u8]) -> Result<Configuration> {
-    let now = &survey.cluster.configuration;
-    let after = now.succeed(successor, ORIGIN, Arc::clone(now.clients()));
-    let after = after.context("the cluster cannot change like this")?;
-    safe_change::check(now, &after)?;
-    survey.check(&after)?;
-    Ok(after)
-}
-
-/// Says what an admin is about to sign.
-pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
-    match change {
-        Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
-            let (client, keys) = (entry.public.client_id(), entry.public);
-            print_notice!("  client {client} with the keys {keys} may use the cluster");
-            if entry.trusted {
-                print_notice!("  the nodes trust it: if it lies, it can stop the order");
-            }
-            if entry.read_only {
-                print_notice!("  it may only read");
-            }
-            if matches!(change, Change::SetClientWithoutOrder(_)) {
-                print_notice!("  it may not read the order");
-            }
-            if let Some(sessions) = entry.sessions_max {
-                print_notice!("  it may have {sessions} sessions");
-            }
-        }
-        Change::RevokeClient(client) => {
-            print_notice!("  client {client} may use the cluster no more");
-        }
-        Change::Withdraw => {
-            print_notice!("  the change of the nodes that is under way is taken back");
-        }
-        Change::NextEpoch(bytes) => {
-            let next = Successor::parse(bytes).map_err(|why| anyhow!(why))?;
-            let now = &file.configuration;
-            let after = now.succeed(bytes, ORIGIN, Arc::clone(now.clients()))?;
-            safe_change::check(now, &after)?;
-            check_addresses(&after, &next)?;
-            explain(&Cluster::new(now, &file.nodes()), &after, &next);
-        }
-    }
-    Ok(())
-}
-
-/// Another admin wrote them. Control characters in one could hide what this admin signs.
-fn check_addresses(after: &Configuration, next: &Successor) -> Result<()> {
-    for node in after.nodes().iter() {
-        let address = &next.addresses[usize::from(node.0)];
-        if address.parse::<Address>().is_err() {
-            bail!("expected HOST:PORT for node {node}, found {address:?}; do not sign this change");
-        }
-    }
-    Ok(())
-}
-
-/// The next epoch as the admin wants it.
-pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
-    let now = &cluster.configuration;
-    let places = (0..now.members().len()).filter_map(|place| Some(NodeId(place.try_into().ok()?)));
-    let addresses = places.map(|node| address_of(cluster, node)).collect();
-    let mut next = Successor::of(now, addresses, cluster.leader);
-    let mut nodes = now.nodes();
-    let known = |node: NodeId| {
-        let found = nodes.contains(node);
-        let why = || anyhow!("the cluster has no node {node}; `twostep cluster show` lists all");
-        found.then_some(()).ok_or_else(why)
-    };
-    let mut add: &[NewNode] = &[];
-    match edit {
-        Edit::Add(new) => add = new,
-        Edit::Remove(gone) => {
-            gone.iter().try_for_each(known)?;
-            nodes = nodes.minus(*gone);
-        }
-        Edit::Replace(node, new) => {
-            known(*node)?;
-            next.replace(*node, new.keys, new.address.to_string());
-        }
-        Edit::Rekey(node, keys) => {
-            known(*node)?;
-            next.replace(*node, *keys, address_of(cluster, *node));
-        }
-        Edit::Move(node, address) => {
-            known(*node)?;
-            next.addresses[usize::from(node.0)] = address.to_string();
-        }
-        Edit::Admins {
-            add,
-            remove,
+        MembersCommand::Expel {
+            name,
             needed,
+            how,
+            force,
         } => {
-            let before = now.admins();
-            if let Some(unknown) = remove.iter().find(|admin| before.get(**admin).is_none()) {
-                bail!("client {unknown} is no admin; `twostep cluster clients list` marks them");
+            let mut all = Vec::new();
+            if let Some(edit) = without(&connection.configuration()?, &ownership, name, *needed)? {
+                match plan(connection, &edit, force.force)? {
+                    Plan::New(successor) => all.push(next_epoch(&successor)),
+                    Plan::Done(status) => return Ok(status),
+                }
             }
-            let stay = before.identities.iter();
-            let stay = stay.filter(|admin| !remove.contains(&admin.client_id()));
-            let identities: Vec<PublicIdentity> = stay.chain(add).copied().collect();
-            next.admins = Some(Admins {
-                needed: needed.unwrap_or(before.needed.min(identities.len())),
-                identities,
+            all.push(Edit::Expel {
+                member: name.clone(),
             });
+            edits::propose(connection, changes, all, how)
         }
-        Edit::Set(settings, new) => {
-            add = new;
-            for setting in settings {
-                setting.apply(now, &mut next)?;
+    }
+}
+
+/// A repeated expulsion succeeds, and a mistyped one must not.
+fn say_absent(connection: &Connection, name: &str) -> Result<ExitCode> {
+    ensure!(
+        super::history::has_expelled(connection, name)?,
+        refused(&format!(
+            "the cluster has no member {name}; `twostep cluster show` lists all"
+        ))
+    );
+    print_notice!("this change is done already");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn add(
+    connection: &Connection,
+    changes: u64,
+    ownership: &Ownership,
+    args: &AddArgs,
+) -> Result<ExitCode> {
+    let folder = connection.folder()?;
+    let now = folder.cluster.configuration.admins();
+    let member = &args.name;
+    let mut numbers = Vec::new();
+    let mut new_nodes = Vec::new();
+    for node in &args.nodes {
+        match node {
+            NodeArg::Present(node) => numbers.push(*node),
+            NodeArg::New(new) => match repeats::node_with(&folder, &new.keys)? {
+                Some(joined) => numbers.push(joined.0),
+                None => new_nodes.push((**new).clone()),
+            },
+        }
+    }
+    let admins = with_admins(now, &args.admins, args.needed);
+    let mut all = vec![Edit::AddMember {
+        name: member.clone(),
+    }];
+    if !new_nodes.is_empty() || admins != **now {
+        let edit = epochs::Edit::Member {
+            add: new_nodes.clone(),
+            remove: NodeSet::EMPTY,
+            admins,
+        };
+        let next = match plan(connection, &edit, args.force.force)? {
+            Plan::New(next) => next,
+            Plan::Done(status) => return Ok(status),
+        };
+        let places = (0..).zip(&next.members);
+        let joining = places.filter(|(_, it)| new_nodes.iter().any(|new| new.keys == it.public));
+        numbers.extend(joining.map(|(node, _)| node));
+        all.push(next_epoch(&next));
+    }
+    let assign_node = |node| Edit::AssignNode {
+        node,
+        member: member.clone(),
+    };
+    all.extend(numbers.into_iter().map(assign_node));
+    let admins = args.admins.iter().map(|keys| ClientArg {
+        id: keys.client_id(),
+        keys: Some(*keys),
+        label: None,
+    });
+    let clients = Vec::from_iter(admins.chain(args.clients.iter().cloned()));
+    all.extend(client_edits(connection, ownership, member, clients)?);
+    edits::propose(connection, changes, all, &args.how)
+}
+
+/// A listed client keeps its rights, and its label unless it gets another one.
+fn client_edits(
+    connection: &Connection,
+    ownership: &Ownership,
+    member: &str,
+    clients: Vec<ClientArg>,
+) -> Result<Vec<Edit>> {
+    connection.with_session(async |_, session| {
+        let mut all = Vec::new();
+        for ClientArg { id, keys, label } in clients {
+            let client = ownership.names.client_of(id);
+            if find(session, ownership.names.keys_of(client))
+                .await?
+                .is_none()
+            {
+                let Some(keys) = keys else {
+                    bail!(refused(&format!(
+                        "the cluster has no client {id}; to add a new one, pass its keys"
+                    )));
+                };
+                all.push(Edit::set_client(&ClientEntry::new(keys), true));
             }
+            let known = ownership
+                .names
+                .owner(client)
+                .filter(|it| it.member == member);
+            let owner = Owner {
+                member: member.to_owned(),
+                label: label.or_else(|| known?.label.clone()),
+            };
+            all.push(Edit::AssignClient { client, owner });
+        }
+        Ok(all)
+    })
+}
+
+fn with_admins(now: &Admins, added: &[PublicIdentity], needed: Option<usize>) -> Admins {
+    let mut identities = now.identities.clone();
+    for keys in added {
+        if !identities.contains(keys) {
+            identities.push(*keys);
         }
     }
-    for new in add {
-        next.add(&mut nodes, new.keys, new.address.to_string());
+    let is_majority = now.needed > now.identities.len() / 2;
+    let least = if is_majority {
+        identities.len() / 2 + 1
+    } else {
+        0
+    };
+    Admins {
+        needed: needed.unwrap_or(now.needed.max(least)),
+        identities,
     }
-    assign_roles(&mut next, now, nodes);
-    let busy = next.members.iter().filter(|member| member.is_present());
-    let idle = nodes.len() - busy.count();
-    if idle > 0 {
-        let (mode, f, all) = (next.model, next.f, nodes.len());
-        bail!("{all} nodes are too many: mode {mode} with f = {f} has no work for {idle} of them");
-    }
-    Ok(next)
 }
 
-fn explain(cluster: &Cluster, after: &Configuration, next: &Successor) {
-    let now = &cluster.configuration;
-    print_notice!("now:   {}\nafter: {}", in_words(now), in_words(after));
-    settings::explain(now, after);
-    for node in now.nodes().union(after.nodes()).iter() {
-        explain_node(node, cluster, after, next);
-    }
-    let new = after.nodes().minus(after.stayed()).len();
-    if now.admins() != after.admins() {
-        let Admins { identities, needed } = &**after.admins();
-        let all = identities.len();
-        print_notice!("  {needed} of {all} admins must sign changes from then on");
-        for admin in identities {
-            print_notice!("  admin {}", admin.client_id());
+/// None if the epoch can go on without this member.
+fn without(
+    now: &Configuration,
+    ownership: &Ownership,
+    name: &str,
+    needed: Option<usize>,
+) -> Result<Option<epochs::Edit>> {
+    let member = &ownership.members[name];
+    let remove = NodeSet::from_iter(
+        now.nodes()
+            .iter()
+            .filter(|NodeId(node)| member.nodes.contains(node)),
+    );
+    let mut identities = now.admins().identities.clone();
+    identities.retain(|admin| ownership.member_of(admin.client_id()) != Some(name));
+    ensure!(
+        !identities.is_empty(),
+        refused(&format!(
+            "{name} has all admins, so nobody could change the cluster any more"
+        ))
+    );
+    let admins = Admins {
+        needed: needed.unwrap_or(now.admins().needed.min(identities.len())),
+        identities,
+    };
+    let ends_epoch = !remove.is_empty() || admins != **now.admins();
+    let least = nodes_of(now.model(), now.f());
+    ensure!(
+        remove.is_empty() || now.nodes().len() - remove.len() >= least,
+        refused(&format!(
+            "without {name}, the cluster would have fewer than {least} nodes. Add a node first, or replace those of {name} and give them to another member"
+        ))
+    );
+    let add = Vec::new();
+    Ok(ends_epoch.then_some(epochs::Edit::Member {
+        add,
+        remove,
+        admins,
+    }))
+}
+
+enum Plan {
+    New(Box<Successor>),
+    /// It was under way already, and the command has waited for it.
+    Done(ExitCode),
+}
+
+fn plan(connection: &Connection, edit: &epochs::Edit, is_forced: bool) -> Result<Plan> {
+    epochs::wait_for_state(connection, |cluster| epochs::successor(cluster, edit))?;
+    wait_for_copies(connection, is_forced, |cluster| {
+        epochs::successor(cluster, edit)
+    })?;
+    let transport = connection.folder()?.cluster.carrier.transport;
+    connection.with_session(async |client, session| {
+        let survey = Survey::take(client.cluster(), transport);
+        let mut next = epochs::successor(&survey.cluster, edit)?;
+        if let Some(waiting) = Waiting::ask(session).await? {
+            waiting.check_is(&next.to_bytes())?;
+            print_notice!(
+                "this change is ordered already. It begins once its new nodes, if any, have joined"
+            );
+            let epoch = survey.cluster.configuration.epoch();
+            return Ok(Plan::Done(
+                wait_for_epoch(connection, client, session, epoch, &waiting.bytes).await?,
+            ));
         }
-    }
-    if new > 0 {
-        let left = after.f().saturating_sub(new);
-        print_notice!("Until the new nodes have the state, the cluster bears {left} other faults");
-    }
+        survey.renew(&mut next);
+        epochs::check(&survey, &next.to_bytes())?;
+        Ok(Plan::New(Box::new(next)))
+    })
 }
 
-fn explain_node(node: NodeId, cluster: &Cluster, after: &Configuration, next: &Successor) {
-    let (before, old_address) = (
-        cluster.configuration.member(node),
-        address_of(cluster, node),
-    );
-    let stays = after.stayed().contains(node);
-    if before.is_some() && !stays {
-        print_notice!("  node {node}  {old_address}  leaves");
-    }
-    let Some(then) = after.member(node) else {
-        return;
-    };
-    let (address, roles) = (
-        &next.addresses[usize::from(node.0)],
-        roles_in_words(then.roles),
-    );
-    let Some(before) = before.filter(|_| stays) else {
-        return print_notice!(
-            "  node {node}  {address}  joins as {roles}, with the keys {}",
-            then.public
-        );
-    };
-    if *address != old_address {
-        print_notice!("  node {node}  moves to {address}");
-    }
-    if before.roles != then.roles {
-        print_notice!("  node {node}  {address}  becomes {roles}");
-    }
-    if before.public == then.public {
-        print_notice!("  node {node}  {address}  did not answer, so it keeps its old keys");
-    }
-}
-
-pub fn confirm() -> Result<()> {
-    if !io::stdin().is_terminal() {
-        bail!("nobody can answer whether to go on; say so with --yes");
-    }
-    print_notice!("Go on? [y/N]");
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    match answer.trim() {
-        "y" | "Y" | "yes" => Ok(()),
-        _ => bail!("nothing changed"),
-    }
+fn next_epoch(next: &Successor) -> Edit {
+    let successor = String::from_utf8(next.to_bytes()).expect("a successor is JSON");
+    Edit::NextEpoch { successor }
 }

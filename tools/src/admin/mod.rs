@@ -8,20 +8,29 @@
 
 mod change_file;
 mod clients;
+mod control;
 mod copies;
+mod edits;
+mod edits_file;
+mod epochs;
+mod explaining;
+mod founders;
 mod history;
 mod how;
 mod members;
 mod new;
 mod ordering;
+mod ownership;
 mod quota;
-mod quota_file;
+mod refusals;
+mod rekey;
 mod repair_rate;
-mod repair_rate_change;
+mod repeats;
 mod retention;
 mod retention_file;
 mod settings;
 mod shared_size;
+mod show;
 mod skip;
 mod snapshot;
 mod survey;
@@ -36,6 +45,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use twostep_crypto::{ClientId, PublicIdentity};
+use twostep_engine::__private::quotas;
 use twostep_engine::client::AdminError;
 use twostep_engine::message::admin::{Change, ChangeRefused};
 use twostep_engine::types::NodeId;
@@ -43,12 +53,15 @@ use twostep_net::Address;
 
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
+pub use self::control::who_controls;
+use self::edits_file::SignedEdits;
+use self::epochs::{Edit, NewNode};
+pub use self::epochs::{confirm, in_words};
 use self::how::{Force, How};
-use self::members::{Edit, NewNode};
-pub use self::members::{confirm, in_words};
+use self::members::MembersCommand;
 use self::new::NewArgs;
-use self::quota_file::SignedQuota;
-use self::repair_rate_change::SignedRepairRate;
+pub use self::ownership::Ownership;
+pub use self::rekey::OfferedKeys;
 use self::retention_file::SignedRetention;
 use self::settings::Setting;
 pub use self::survey::Survey;
@@ -67,7 +80,7 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Create the cluster file for a new cluster from the public keys of its nodes and admins
     New(Box<NewArgs>),
-    /// Show the nodes, their roles, and how many faults the cluster tolerates
+    /// Show the nodes and members, how many faults the cluster tolerates, and who can change it
     Show {
         /// Print one line of JSON
         #[arg(long)]
@@ -176,7 +189,16 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// List, add or revoke clients
+    /// Admit or expel an organisation, or name the owners of nodes, admins and clients
+    #[command(subcommand)]
+    Members(MembersCommand),
+    /// List the changes of the cluster, with their times and signers
+    History {
+        /// Print one line of JSON per change
+        #[arg(long)]
+        json: bool,
+    },
+    /// List, add, rekey or revoke clients
     #[command(subcommand)]
     Clients(ClientsCommand),
     /// Sign a change that another admin wrote with --out
@@ -198,35 +220,38 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let (edit, how, is_forced) = match &args.what {
         ClusterCommand::New(args) => return new::run(args),
         ClusterCommand::Show { json } => {
-            return connection
-                .with_pool(async |pool| waiting::show_all(connection, pool, *json).await);
+            return connection.with_pool(async |pool| show::run(connection, pool, *json).await);
         }
         ClusterCommand::Snapshot { wait } => return snapshot::run(connection, *wait),
         ClusterCommand::Clients(what) => return clients::run(what, connection),
+        ClusterCommand::Members(what) => return members::run(what, connection),
+        ClusterCommand::History { json } => return history::run(connection, *json),
         ClusterCommand::Sign { change } => {
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
                 return retention::sign(connection, change, signed);
             }
-            if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
-                return quota::sign(connection, change, signed);
-            }
-            if let Some(signed) = SignedRepairRate::read(change, &connection.folder()?)? {
-                return signed.sign(change, &connection.folder()?);
+            if let Some(signed) = SignedEdits::read(change, &connection.folder()?)? {
+                return edits::sign(connection, change, signed);
             }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::sign(change, decision, &connection.folder()?);
             }
-            match connection.follow() {
-                Ok(()) => change_file::check_is_admin(&connection.folder()?)?,
-                Err(error) => print_notice!(
-                    "the cluster does not answer, so the folder may not know its last changes: {}",
-                    twostep_engine::node::program::explained(&error)
-                ),
-            }
+            let ownership = match Ownership::read(connection) {
+                Ok(ownership) => {
+                    change_file::check_is_admin(&connection.folder()?).map(|()| ownership)?
+                }
+                Err(error) => {
+                    print_notice!(
+                        "the cluster does not answer, so the folder may not know its last changes, nor its members: {}",
+                        twostep_engine::node::program::explained(&error)
+                    );
+                    Ownership::default()
+                }
+            };
             let folder = connection.folder()?;
             let mut signed = read(change, &folder)?;
             print_notice!("you sign change {}:", signed.numbered.number);
-            members::show_change(&folder.cluster, &signed.numbered.change)?;
+            explaining::show_change(&folder.cluster, &signed.numbered.change, &ownership)?;
             if io::stdin().is_terminal() {
                 confirm()?;
             }
@@ -237,11 +262,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
                 return retention::submit(connection, change, &signed);
             }
-            if let Some(signed) = SignedQuota::read(change, &connection.folder()?)? {
-                return quota::submit(connection, change, &signed);
-            }
-            if let Some(signed) = SignedRepairRate::read(change, &connection.folder()?)? {
-                return signed.submit(connection, change);
+            if let Some(signed) = SignedEdits::read(change, &connection.folder()?)? {
+                return edits::submit(connection, change, &signed, force.force);
             }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, change, &decision);
@@ -311,7 +333,11 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                 return retention::propose(connection, &wanted, how);
             }
             if let ([Setting::RepairRate(rate)], []) = (&settings[..], &add[..]) {
-                return repair_rate_change::propose(connection, *rate, how);
+                edits::check_cluster(connection, repair_rate::KEY)?;
+                let all = vec![quotas::Edit::SetRepairRate {
+                    bytes_per_s: rate.0,
+                }];
+                return edits::propose(connection, edits::changes(connection)?, all, how);
             }
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
                 return skip::propose(connection, *height, how);

@@ -18,7 +18,11 @@ use twostep_engine::node::NodeOptions;
 use twostep_engine::node::testnet::{TestnetPlan, define, nodes_of};
 use twostep_engine::quorum::FaultModel;
 
-use super::members::{NewNode, in_words};
+use super::control;
+use super::edits_file::SignedEdits;
+use super::epochs::{NewNode, in_words};
+use super::founders::{self, OwnedKeys};
+use super::ownership::Ownership;
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 use crate::backup::progress;
 use crate::restore::RestoreFlags;
@@ -29,15 +33,16 @@ pub struct NewArgs {
     /// Repeat this flag for each node
     #[arg(long = "member", required = true, value_name = "NAME=ADDRESS,KEYS")]
     members: Vec<Named>,
-    /// An admin's public keys, as printed by `twostep keygen`. Repeat this flag for each admin
-    #[arg(long = "admin", required = true, value_name = "KEYS")]
-    admins: Vec<PublicIdentity>,
+    /// An admin's public keys, as printed by `twostep keygen`. Repeat this flag for each admin. If
+    /// you name their members, the command also writes members.toml, which the admins sign later
+    #[arg(long = "admin", required = true, value_name = "[NAME=]KEYS")]
+    admins: Vec<OwnedKeys>,
     /// How many admins must sign a change [default: more than half]
     #[arg(long, value_name = "N")]
     admins_needed: Option<usize>,
     /// A client's public keys. You can repeat this flag, or add clients later
-    #[arg(long = "client", value_name = "KEYS")]
-    clients: Vec<PublicIdentity>,
+    #[arg(long = "client", value_name = "[NAME[/LABEL]=]KEYS")]
+    clients: Vec<OwnedKeys>,
     /// Create a cluster that only orders operations and runs no state machine. Use it as a
     /// replicated log. The retention is seven days; change it with
     /// `twostep cluster set retention=…`
@@ -104,6 +109,15 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
             args.out.display()
         );
     }
+    let owners = Vec::from_iter(args.members.iter().map(|it| it.organisation.as_str()));
+    let naming = founders::naming(&owners, args.admins.iter().chain(&args.clients))?;
+    let members_file = args.out.with_file_name("members.toml");
+    if naming.is_some() && members_file.exists() {
+        bail!(
+            "{}: exists already; choose another directory with --out",
+            members_file.display()
+        );
+    }
     let admins = args.admins.len();
     let mut plan = TestnetPlan {
         mode,
@@ -137,8 +151,9 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }
     let keys: Vec<PublicIdentity> = args.members.iter().map(|member| member.node.keys).collect();
-    let cluster =
-        define(&plan, &keys, &args.clients, args.admins.clone()).context("no cluster was made")?;
+    let public = |all: &[OwnedKeys]| Vec::from_iter(all.iter().map(|it| it.keys));
+    let cluster = define(&plan, &keys, &public(&args.clients), public(&args.admins));
+    let cluster = cluster.context("no cluster was made")?;
     let cluster = heritage.given_to(cluster);
     if let Some(salvage) = &salvage {
         let mut backup = args.backup[0].clone();
@@ -162,10 +177,19 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     );
     print_line!("{}", organisations_in_words(&args.members, f, mode));
     print_notice!(
-        "{} of {admins} admins must sign a change. Give {out} to everybody. Each lets its folders join, compares the id of the cluster, \
+        "{} of {admins} admins must sign a change. Give {out} to everybody. Each lets its folders join, compares the fingerprint, \
          and starts its nodes:\n  twostep join DIR --cluster {out}\n  twostep node --config DIR/config.toml",
         plan.admins.1
     );
+    if let Some(edits) = naming {
+        control::warn(configuration, &Ownership::default().after(&edits));
+        SignedEdits::unsigned(edits)
+            .write_for(configuration.cluster().to_string(), &members_file)?;
+        let file = crate::output::quoted(&members_file);
+        print_notice!(
+            "Once the nodes run, the admins name the members:\n  twostep cluster sign {file} --cluster ADMIN-FOLDER\n  twostep cluster submit {file} --cluster ADMIN-FOLDER"
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -18,9 +18,10 @@ use twostep_engine::types::Epoch;
 
 use super::change_file::write;
 use super::copies::wait_for_copies;
-use super::history;
+use super::epochs::{self, Edit};
 use super::how::How;
-use super::members::{self, Edit};
+use super::ownership::Ownership;
+use super::repeats;
 use super::survey::Survey;
 use super::waiting::{Waiting, wait_for_epoch};
 use crate::connection::Connection;
@@ -63,7 +64,7 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How, is_forced: bool) ->
             });
             if settings.is_empty() && nodes.is_empty() {
                 print_notice!("nothing changes");
-                return Ok(members::show(
+                return Ok(epochs::show(
                     &Cluster::new(now, &folder.cluster.nodes()),
                     None,
                 ));
@@ -73,22 +74,23 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How, is_forced: bool) ->
         }
         other => other,
     };
-    if history::is_done(&folder, edit)? {
+    if repeats::is_done(&folder, edit)? {
         return Ok(show_done(&folder));
     }
-    members::wait_for_state(connection, |cluster| members::successor(cluster, edit))?;
+    epochs::wait_for_state(connection, |cluster| epochs::successor(cluster, edit))?;
     wait_for_copies(connection, is_forced, |cluster| {
-        members::successor(cluster, edit)
+        epochs::successor(cluster, edit)
     })?;
     with_view(connection, &folder, async |view| {
         let survey = survey(connection, view.client)?;
         if let Some(waiting) = &view.waiting {
-            let wanted = members::successor(&survey.cluster, edit)?;
-            waiting.check_is(&members::encode(&wanted, edit))?;
+            let wanted = epochs::successor(&survey.cluster, edit)?;
+            waiting.check_is(&epochs::encode(&wanted, edit))?;
             return view.wait_again(waiting).await;
         }
         view.check_epoch()?;
-        view.propose(members::plan(&survey, edit, how.yes)?, how)
+        let ownership = Ownership::ask(view.client, view.session).await?;
+        view.propose(epochs::plan(&survey, edit, &ownership, how.yes)?, how)
             .await
     })
 }
@@ -115,7 +117,7 @@ pub fn submit(connection: &Connection, signed: SignedChange, is_forced: bool) ->
             return Ok(show_done(&folder));
         }
         let next = |_: &Cluster| Successor::parse(bytes).map_err(|why| anyhow!(why));
-        members::wait_for_state(connection, next)?;
+        epochs::wait_for_state(connection, next)?;
         wait_for_copies(connection, is_forced, next)?;
     }
     with_view(connection, &connection.folder()?, async |view| {
@@ -126,7 +128,7 @@ pub fn submit(connection: &Connection, signed: SignedChange, is_forced: bool) ->
             }
             // Days may have passed since the first admin asked the nodes.
             (Change::NextEpoch(bytes), None) => {
-                members::check(&survey(connection, view.client)?, bytes)?;
+                epochs::check(&survey(connection, view.client)?, bytes)?;
             }
             _ if number <= view.changes && view.holds(&change).await? => {
                 return Ok(ExitCode::SUCCESS);
@@ -154,7 +156,7 @@ fn is_used(connection: &Connection, number: u64) -> Result<bool> {
 fn show_done(folder: &ClientFolder) -> ExitCode {
     print_notice!("this change is done already");
     let file = &folder.cluster;
-    members::show(&Cluster::new(&file.configuration, &file.nodes()), None)
+    epochs::show(&Cluster::new(&file.configuration, &file.nodes()), None)
 }
 
 fn with_view(
@@ -200,10 +202,14 @@ impl View<'_> {
                     "the client has these rights already",
                 )
             }
-            Change::RevokeClient(client) => (
-                find(self.session, *client).await?.is_none(),
-                "the cluster does not have this client",
-            ),
+            Change::RevokeClient(client) => {
+                let names = Ownership::ask(self.client, self.session).await?.names;
+                let keys = names.keys_of(names.client_of(*client));
+                (
+                    find(self.session, keys).await?.is_none(),
+                    "the cluster does not have this client",
+                )
+            }
             Change::Withdraw if self.waiting.is_none() => {
                 // The change that the admin means may have begun.
                 self.check_epoch()?;
@@ -295,7 +301,8 @@ pub async fn has_rights(
     Ok(found == Some(*entry) && withheld.contains(&client) != reads_order)
 }
 
-async fn find(session: &Session, client: ClientId) -> Result<Option<ClientEntry>> {
+/// The listed client whose present keys have this id.
+pub async fn find(session: &Session, client: ClientId) -> Result<Option<ClientEntry>> {
     let (_, clients) = page(session, before(client)).await?;
     Ok(clients
         .first()

@@ -1,123 +1,82 @@
 //! `twostep cluster clients add --quota`. One signed change sets a client's rights and its quota.
 
-use std::io::{self, IsTerminal};
-use std::path::Path;
-use std::process::ExitCode;
+use std::fmt;
+use std::str::FromStr;
 
-use anyhow::{Error, Result, bail, ensure};
+use anyhow::Result;
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::consumers::read_state;
-use twostep_engine::__private::quotas::{ClusterAnswer, ClusterRefusal, call_cluster};
+use twostep_engine::__private::quotas::{ClientUsage, Edit};
 use twostep_engine::__private::retention::{Retention, RetentionRequest};
-use twostep_engine::client::{AdminError, Client, Session};
+use twostep_engine::client::Session;
 use twostep_engine::clients::ClientEntry;
-use twostep_engine::message::admin::ChangeRefused;
-use twostep_engine::node::program::explained;
+use twostep_engine::node::units;
 
-use super::change_file::{check_is_admin, lacks_signatures};
-use super::how::How;
-use super::members::{confirm, show_change};
-use super::ordering::{has_rights, page};
-use super::quota_file::{ClientWithQuota, Quota, SignedQuota};
-use super::shared_size::warn_of_shared_size;
+use super::ownership::ask_names;
+use super::shared_size::{Writer, warn_of_shared_size};
 use super::usage::usage_of;
 use crate::connection::Connection;
-use crate::exit::{Failure, Status};
 use crate::numbers::grouped;
 
-const FLAG: &str = "--quota";
+/// In bytes. Its text is a size, or `none`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Quota(pub Option<u64>);
 
-pub fn propose(connection: &Connection, wanted: ClientWithQuota, how: &How) -> Result<ExitCode> {
-    check_cluster(connection, FLAG)?;
-    show(connection, &wanted)?;
-    warn_of_retention(connection, &wanted)?;
-    how.ask_at_terminal()?;
-    let folder = connection.folder()?;
-    connection.with_session(async |client, session| {
-        // Read first: the cluster refuses the next number if another change comes in between.
-        let (changes, _) = page(session, wanted.id()).await?;
-        if holds(client, session, &wanted).await? {
-            return Ok(ExitCode::SUCCESS);
+impl FromStr for Quota {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Quota, String> {
+        match units::size(text) {
+            _ if text == "none" => Ok(Quota(None)),
+            Ok(0) => Err(
+                "this quota would allow nothing; use `none` to remove a quota, or --read-only to forbid appends"
+                    .to_owned(),
+            ),
+            Ok(bytes) => Ok(Quota(Some(bytes))),
+            Err(_) => Err(format!(
+                "expected a size such as 500MB or 10GiB, or `none`, found {text:?}"
+            )),
         }
-        let mut signed = SignedQuota {
-            number: changes + 1,
-            wanted,
-            signatures: Vec::new(),
-        };
-        signed.sign(&folder);
-        if let Some(path) = &how.out {
-            return signed.write(path, &folder);
+    }
+}
+
+impl fmt::Display for Quota {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(bytes) => Retention::Bytes(bytes).fmt(f),
+            None => f.write_str("none"),
         }
-        order(client, session, &signed).await
+    }
+}
+
+pub fn edits(entry: &ClientEntry, reads_order: bool, quota: Quota) -> Vec<Edit> {
+    let (client, bytes) = (entry.public.client_id(), quota.0);
+    vec![
+        Edit::set_client(entry, reads_order),
+        Edit::SetQuota { client, bytes },
+    ]
+}
+
+/// The inverse of [`edits`].
+fn writer_in(edits: &[Edit]) -> Option<Writer> {
+    let [Edit::SetClient(rights), Edit::SetQuota { bytes, .. }] = edits else {
+        return None;
+    };
+    Some(Writer {
+        entry: rights.entry()?,
+        quota_bytes: *bytes,
     })
-}
-
-pub fn sign(connection: &Connection, path: &Path, mut signed: SignedQuota) -> Result<ExitCode> {
-    print_notice!("you sign change {}:", signed.number);
-    show(connection, &signed.wanted)?;
-    match check_cluster(connection, FLAG)
-        .and_then(|()| warn_of_retention(connection, &signed.wanted))
-    {
-        // The key of an admin may be on a machine without a network.
-        Err(error) if Status::of(&error) == Some(Status::Busy) => print_notice!(
-            "the cluster does not answer, so the folder may not know its last changes: {}",
-            explained(&error)
-        ),
-        checked => checked?,
-    }
-    if io::stdin().is_terminal() {
-        confirm()?;
-    }
-    let folder = connection.folder()?;
-    signed.sign(&folder);
-    signed.write(path, &folder)
-}
-
-pub fn submit(connection: &Connection, path: &Path, signed: &SignedQuota) -> Result<ExitCode> {
-    check_cluster(connection, FLAG)?;
-    let found = signed.signatures.len();
-    let needed = connection.configuration()?.admins().needed;
-    ensure!(
-        found >= needed,
-        refused(&lacks_signatures(path, found, needed))
-    );
-    warn_of_retention(connection, &signed.wanted)?;
-    connection.with_session(async |client, session| {
-        let (changes, _) = page(session, signed.wanted.id()).await?;
-        if signed.number <= changes && holds(client, session, &signed.wanted).await? {
-            return Ok(ExitCode::SUCCESS);
-        }
-        order(client, session, signed).await
-    })
-}
-
-/// Refuses `what` before protocol version 5. Also brings the admin's directory to the present epoch.
-pub fn check_cluster(connection: &Connection, what: &str) -> Result<()> {
-    connection.follow()?;
-    let version = connection.configuration()?.version();
-    let needed = Rule::Quotas.since();
-    ensure!(
-        Rule::Quotas.holds_in(version),
-        refused(&format!(
-            "{what} needs protocol version {needed}, and the cluster has version {version}; switch with `twostep cluster set version={needed}`"
-        ))
-    );
-    check_is_admin(&connection.folder()?).map_err(|why| refused(&why.to_string()).into())
-}
-
-fn show(connection: &Connection, wanted: &ClientWithQuota) -> Result<()> {
-    show_change(&connection.folder()?.cluster, &wanted.rights())?;
-    match wanted.quota {
-        Quota(None) => print_notice!("  it has no quota"),
-        quota => print_notice!("  it may append {quota} within the retention"),
-    }
-    Ok(())
 }
 
 fn present_retention(connection: &Connection) -> Result<Option<Retention>> {
     let state =
         connection.with_pool(async |pool| Ok(read_state(pool, &RetentionRequest::Show).await?))?;
     Ok(state.setting.map(|setting| setting.retention))
+}
+
+async fn usage_with_keys(session: &Session, entry: &ClientEntry) -> Result<ClientUsage> {
+    let names = ask_names(session).await?;
+    usage_of(session, names.client_of(entry.public.client_id())).await
 }
 
 /// Warns if a client that is added without `--quota` could push others out of a retention by size. It
@@ -130,25 +89,28 @@ pub fn warn_of_new_writer(connection: &Connection, entry: ClientEntry) -> Result
         return Ok(());
     };
     connection.with_session(async |client, session| {
-        let usage = usage_of(session, entry.public.client_id()).await?;
-        let wanted = ClientWithQuota {
-            entry,
-            reads_order: true,
-            quota: Quota(usage.quota_bytes),
-        };
-        warn_of_shared_size(client, session, size, Some(&wanted)).await
+        let quota_bytes = usage_with_keys(session, &entry).await?.quota_bytes;
+        warn_of_shared_size(client, session, size, Some(&Writer { entry, quota_bytes })).await
     })
 }
 
-fn warn_of_retention(connection: &Connection, wanted: &ClientWithQuota) -> Result<()> {
+/// Warns if the retention does not fit the quota that these edits set, or a writer that they add.
+pub fn warn_of_retention(connection: &Connection, edits: &[Edit]) -> Result<()> {
+    let Some(writer) = writer_in(edits) else {
+        let added = edits.iter().rev().find_map(|edit| match edit {
+            Edit::SetClient(rights) => rights.entry(),
+            _ => None,
+        });
+        return added.map_or(Ok(()), |entry| warn_of_new_writer(connection, entry));
+    };
     let retention = present_retention(connection)?;
     if let Some(size) = retention.and_then(Retention::bytes) {
         connection.with_session(async |client, session| {
-            warn_of_shared_size(client, session, size, Some(wanted)).await
+            warn_of_shared_size(client, session, size, Some(&writer)).await
         })?;
     }
     let why = match retention {
-        _ if wanted.quota.0.is_none() => return Ok(()),
+        _ if writer.quota_bytes.is_none() => return Ok(()),
         Some(Retention::Seconds(_) | Retention::Both { .. }) => return Ok(()),
         Some(Retention::Bytes(_)) => "only the appends of other clients push old operations out",
         Some(Retention::Forever) => "it keeps all operations",
@@ -160,59 +122,18 @@ fn warn_of_retention(connection: &Connection, wanted: &ClientWithQuota) -> Resul
     Ok(())
 }
 
-/// Whether the cluster is as this change wants it. Says so if it is.
-async fn holds(client: &Client, session: &Session, wanted: &ClientWithQuota) -> Result<bool> {
-    let holds = has_rights(client, session, &wanted.entry, wanted.reads_order).await?
-        && usage_of(session, wanted.id()).await?.quota_bytes == wanted.quota.0;
-    if holds {
-        print_notice!("the client has these rights and this quota already");
-    }
-    Ok(holds)
-}
-
-async fn order(client: &Client, session: &Session, signed: &SignedQuota) -> Result<ExitCode> {
-    let used = usage_of(session, signed.wanted.id()).await?.appended_bytes;
-    let refusal = match call_cluster(session, &signed.request()).await? {
-        ClusterAnswer::Done => {
-            print_notice!(
-                "change {} is done: it holds for the next request",
-                signed.number
-            );
-            if signed.wanted.quota.0.is_some_and(|quota| quota <= used) {
-                print_notice!(
-                    "the client has already appended {} bytes, so its appends are refused for now. Nothing is deleted",
-                    grouped(used)
-                );
-            }
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterAnswer::Refused(refusal) => refusal,
-        other => bail!("the cluster answered {other:?} to the change"),
+/// What to say after these edits, if they set a quota that is full already.
+pub async fn remark_if_full(session: &Session, edits: &[Edit]) -> Result<Option<String>> {
+    let Some(Writer {
+        entry,
+        quota_bytes: Some(quota),
+    }) = writer_in(edits)
+    else {
+        return Ok(None);
     };
-    Err(refusal_as_error(client, refusal, signed.signatures.len()))
-}
-
-/// `signatures`: how many the refused change had.
-pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: usize) -> Error {
-    let needed = client.configuration().admins().needed;
-    Error::from(AdminError::Refused(match refusal {
-        ClusterRefusal::TooFewSignatures if signatures < needed => ChangeRefused::Signatures {
-            needed: needed as u64,
-        },
-        ClusterRefusal::TooFewSignatures => ChangeRefused::BadSignature,
-        ClusterRefusal::Malformed => ChangeRefused::Malformed,
-        ClusterRefusal::NotAdmin => ChangeRefused::NotAdmin,
-        ClusterRefusal::Number { next } => ChangeRefused::Number { next },
-        ClusterRefusal::Full { max } => ChangeRefused::Full { max },
-        ClusterRefusal::UnknownClient => ChangeRefused::UnknownClient,
-        ClusterRefusal::Learner => {
-            return Error::from(refused(
-                "a learner of an ABCI chain must stay able to order blocks, so it can neither have a quota nor be read-only",
-            ));
-        }
-    }))
-}
-
-pub fn refused(why: &str) -> Failure {
-    Failure(Status::Refused, format!("nothing changed: {why}"))
+    let used = usage_with_keys(session, &entry).await?.appended_bytes;
+    Ok((quota <= used).then(|| format!(
+        "the client has already appended {} bytes, so its appends are refused for now. Nothing is deleted",
+        grouped(used)
+    )))
 }

@@ -20,8 +20,8 @@ use twostep_engine::order::ask_most;
 use twostep_engine::order::messages::{Question, Topic};
 
 use super::change_file::{check_is_admin, lacks_signatures};
+use super::epochs::confirm;
 use super::how::How;
-use super::members::confirm;
 use super::retention_file::SignedRetention;
 use super::settings::{Setting, wall_clock};
 use super::shared_size::warn_of_shared_size;
@@ -169,8 +169,9 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
         .setting
         .map_or_else(|| "as each node's options say".to_owned(), setting_in_words);
     print_notice!(
-        "  before: retention = {before}\n  after:  retention = {}",
-        setting_in_words(next)
+        "  before: retention = {before}\n  after:  retention = {}\n  operations then stay readable: {}",
+        setting_in_words(next),
+        next.retention.in_words()
     );
     let size = now.setting.and_then(|it| it.retention.bytes());
     if let Some(bytes) = size.filter(|_| next.retention.bytes().is_none()) {

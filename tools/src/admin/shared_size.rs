@@ -8,37 +8,44 @@ use twostep_engine::client::{Client, Session};
 use twostep_engine::clients::ClientEntry;
 
 use super::ordering::page;
-use super::quota_file::ClientWithQuota;
+use super::ownership::Ownership;
 use super::usage::all_usage;
 use crate::numbers::grouped;
+
+/// A client as a change wants it.
+pub struct Writer {
+    pub entry: ClientEntry,
+    pub quota_bytes: Option<u64>,
+}
 
 /// Warns unless the quotas of all writers fit into `size`, once the client `changed` is as wanted.
 pub async fn warn_of_shared_size(
     admin: &Client,
     session: &Session,
     size: u64,
-    changed: Option<&ClientWithQuota>,
+    changed: Option<&Writer>,
 ) -> Result<()> {
     let now = admin.configuration();
     let usage = match Rule::Quotas.holds_in(now.version()) {
         true => all_usage(session).await?,
         false => Default::default(),
     };
+    let names = Ownership::ask(admin, session).await?.names;
     let mut quotas = Vec::new();
     for entry in all_clients(session).await? {
         let id = entry.public.client_id();
-        let used = usage.get(&id).copied().unwrap_or_default();
+        let used = usage.get(&names.client_of(id)).copied().unwrap_or_default();
         // Admins and nodes count only once they have appended something.
         let is_staff = now.admins().get(id).is_some() || now.find(&entry.public).is_some();
         let writes = !entry.read_only && (!is_staff || used.appended_bytes > 0);
-        if writes && changed.is_none_or(|it| it.id() != id) {
+        if writes && changed.is_none_or(|it| it.entry.public != entry.public) {
             quotas.push(used.quota_bytes);
         }
     }
     quotas.extend(
         changed
             .filter(|it| !it.entry.read_only)
-            .map(|it| it.quota.0),
+            .map(|it| it.quota_bytes),
     );
     if let Some(why) = misfit(&quotas, size) {
         print_notice!(

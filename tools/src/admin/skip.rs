@@ -15,8 +15,8 @@ use twostep_engine::node::ClientFolder;
 use super::change_file::{
     SignatureEntry, check_cluster, check_is_admin, cluster_id, lacks_signatures, say_next_step,
 };
+use super::epochs::confirm;
 use super::how::How;
-use super::members::confirm;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 

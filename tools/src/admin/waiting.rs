@@ -6,19 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use tokio::time::timeout;
 use twostep_crypto::ClientId;
-use twostep_engine::__private::Rule;
-use twostep_engine::__private::consumers::{read_state, setting_in_words};
-use twostep_engine::__private::retention::RetentionRequest;
-use twostep_engine::client::{Client, Cluster, Session, SessionPool};
+use twostep_engine::client::{Client, Cluster, Session};
 use twostep_engine::configuration::{Member, Successor};
 use twostep_engine::discovery::Reachability;
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
 use twostep_engine::types::Epoch;
 use twostep_net::Transport;
 
-use super::members;
-use super::repair_rate::{self, RepairRate};
-use super::survey::Survey;
+use super::epochs;
 use crate::connection::Connection;
 
 /// How often a command looks whether its change still waits.
@@ -70,7 +65,7 @@ impl Waiting {
     }
 
     /// One line for each new node that is not ready. This blocks while it asks the learners.
-    fn obstacles(&self, cluster: &Cluster, transport: Transport) -> Vec<String> {
+    pub fn obstacles(&self, cluster: &Cluster, transport: Transport) -> Vec<String> {
         if self.absent.is_empty() {
             return Vec::new();
         }
@@ -86,75 +81,6 @@ impl Waiting {
         };
         absent.map(line).collect()
     }
-}
-
-/// Prints the nodes of a cluster, and those for which a change waits.
-pub async fn show_all(
-    connection: &Connection,
-    pool: &SessionPool,
-    as_json: bool,
-) -> Result<ExitCode> {
-    let client = pool.client();
-    let session = client.session().await?;
-    let transport = connection.folder()?.cluster.carrier.transport;
-    let survey = Survey::take(client.cluster(), transport);
-    let waiting = Waiting::ask(&session).await;
-    let repair_rate = match Rule::ClusterRequests.holds_in(client.configuration().version()) {
-        true => RepairRate::ask(&session).await?,
-        false => RepairRate(None),
-    };
-    // The pool may open a session of its own, and the client may be limited to one.
-    drop(session);
-    let retention = match Rule::AgreedRetention.holds_in(client.configuration().version()) {
-        true => read_state(pool, &RetentionRequest::Show).await?.setting,
-        false => None,
-    };
-    let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
-    if as_json {
-        let waits = waiting?.is_some();
-        let mut shown = to_json(&survey, waits);
-        shown["retention"] = retention.map(|it| it.retention.to_string()).into();
-        shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
-        shown[repair_rate::KEY] = repair_rate.0.into();
-        print_line!("{shown}");
-        return Ok(ExitCode::SUCCESS);
-    }
-    let shown = members::show(cluster, Some(cluster.leader));
-    if let Some(setting) = retention {
-        print_line!("  retention = {}", setting_in_words(setting));
-    }
-    if repair_rate.0.is_some() {
-        print_line!("  {} = {repair_rate}", repair_rate::KEY);
-    }
-    print_line!("cluster {}", now.shared_scope().cluster());
-    print_line!("anchor {}", now.cluster());
-    for node in now
-        .nodes()
-        .iter()
-        .filter(|node| !survey.has_answered(*node))
-    {
-        print_line!("node {node} does not answer");
-    }
-    if let Some(waiting) = waiting? {
-        print_line!("a change of the nodes is under way");
-        for line in waiting.obstacles(cluster, transport) {
-            print_line!("{line}");
-        }
-    }
-    Ok(shown)
-}
-
-fn to_json(survey: &Survey, change_waits: bool) -> serde_json::Value {
-    let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
-    let nodes = cluster.nodes.iter().filter_map(|(node, address)| {
-        let roles = twostep_engine::node::roles_in_words(now.member(*node).filter(|_| now.nodes().contains(*node))?.roles);
-        Some(serde_json::json!({"node": node.0, "address": address.to_string(), "roles": roles, "answers": survey.has_answered(*node)}))
-    });
-    serde_json::json!({
-        "cluster": now.shared_scope().cluster(), "anchor": now.cluster(), "epoch": now.epoch().0, "mode": now.model().to_string(), "f": now.f(),
-        "version": now.version(), "release": now.release(), "limits": now.limits(),
-        "leader": cluster.leader.0, "nodes": Vec::from_iter(nodes), "change_waits": change_waits,
-    })
 }
 
 /// Waits until the epoch `ordered_in` ends. Succeeds only if the next one is this `successor`.
@@ -180,7 +106,7 @@ pub async fn wait_for_epoch(
             if !since.any(|birth| *birth.successor == *successor) {
                 bail!(GONE);
             }
-            return Ok(members::show(&cluster, Some(cluster.leader)));
+            return Ok(epochs::show(&cluster, Some(cluster.leader)));
         }
         if is_gone {
             bail!(GONE);

@@ -118,6 +118,8 @@ rules! {
     AgeAndSize = 5,
     /// Learners know where the operations of the last expired decree end, so they can delete that one, too.
     Erasure = 5,
+    /// Members own clients, a client may get new keys, and learners keep a history of changes.
+    Members = 5,
 }
 
 /// An epoch needs a newer program.

@@ -431,10 +431,12 @@ impl SubProtocols {
         let asks = self.auth.note_failure(from, nack, turn) && self.regency_change.is_leading();
         if let Some(proposer) = self.ordering.proposer.as_mut().filter(|_| asks) {
             let scope = &turn.member.scope;
+            let verifier = &turn.member.verifier;
             let proposed = || {
                 proposer.proposal(nack.decree).is_some_and(|batch| {
-                    let mut bundles = batch.bundles().filter(|view| view.client == nack.client);
-                    bundles.any(|view| view.digest(scope) == nack.bundle)
+                    let mut bundles = batch.bundles().map(|view| verifier.by_keys(view));
+                    bundles
+                        .any(|view| view.client == nack.client && view.digest(scope) == nack.bundle)
                 })
             };
             if self.auth.ask_to_sign(nack, proposed, turn) {

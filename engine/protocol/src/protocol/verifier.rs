@@ -38,6 +38,8 @@ pub struct RequestVerifier {
     /// list. A refusal could stop the order, because the leader's own vote may bind later
     /// regencies.
     believes_leader: bool,
+    /// Whether a bundle may name new keys of its client.
+    reads_marks: bool,
     me: NodeId,
     identity: Arc<Identity>,
     /// This node's place among the tags. None if it neither accepts nor proposes.
@@ -93,6 +95,7 @@ impl RequestVerifier {
             believes_leader: configuration.model() == FaultModel::Crash
                 && configuration.admission() == Admission::Link
                 && Rule::ListedClients.holds_in(configuration.version()),
+            reads_marks: Rule::Members.holds_in(configuration.version()),
             place: configuration.voting().iter().position(|node| *node == me),
             tags_bytes: configuration.voting().len() * TAG_BYTES,
             known: RwLock::new(Arc::new(known)),
@@ -173,6 +176,15 @@ impl RequestVerifier {
     pub fn admit(&self, client: ClientId) -> Result<(), Refusal> {
         let listed = self.known().directory.get(client).is_some();
         listed.then_some(()).ok_or(Refusal::UnknownClient)
+    }
+
+    /// A bundle of a batch, with the id of the keys that must have made it.
+    pub(crate) fn by_keys<'a>(&self, bundle: BundleView<'a>) -> BundleView<'a> {
+        if self.reads_marks {
+            bundle.by_keys()
+        } else {
+            bundle
+        }
     }
 
     /// Checks a client's signature of the bundle with this digest.
@@ -344,6 +356,11 @@ impl BatchVerifier<'_> {
 
     fn check_next(&mut self, bundle: &BundleView<'_>, digest: &Digest) -> Result<(), Refusal> {
         let verifier = self.verifier;
+        let bundle = &verifier.by_keys(*bundle);
+        // Before version 5 this is a submission that nodes of earlier releases would read otherwise.
+        if bundle.has_lost_mark() && !verifier.reads_marks {
+            return Err(Refusal::Unauthentic);
+        }
         let keys = self.known.keys.get(&bundle.client);
         if let Authenticator::Identified {
             identity,

@@ -50,7 +50,7 @@ pub enum ConsumerError {
 }
 
 impl ConsumerError {
-    pub(super) fn of_call(error: impl Into<PoolError>) -> ConsumerError {
+    pub(crate) fn of_call(error: impl Into<PoolError>) -> ConsumerError {
         match error.into() {
             PoolError::Unknown | PoolError::Call(CallError::ReplyGone { .. }) => {
                 ConsumerError::Unknown

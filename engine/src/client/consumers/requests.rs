@@ -58,18 +58,28 @@ pub(super) async fn read(
     request: &RetentionRequest,
 ) -> Result<RetentionAnswer, ConsumerError> {
     check_version(pool).await?;
+    let reply = ask(pool, request.to_question(), &request.to_bytes()).await?;
+    RetentionAnswer::parse(&reply).ok_or(ConsumerError::Unsupported)
+}
+
+/// A fresh read of the cluster's tables. `request` asks the same within the order.
+pub(crate) async fn ask(
+    pool: &SessionPool,
+    question: Vec<u8>,
+    request: &[u8],
+) -> Result<Vec<u8>, ConsumerError> {
+    if let Ok(Some(read)) = pool.client().try_read(question, Freshness::Fresh).await {
+        return Ok(read.reply);
+    }
+    // Learners differ while producers are busy.
     match pool
-        .client()
-        .try_read(request.to_question(), Freshness::Fresh)
+        .request(CallKind::Admin, request)
         .await
+        .map_err(ConsumerError::of_call)
     {
-        Ok(Some(read)) => RetentionAnswer::parse(&read.reply).ok_or(ConsumerError::Unsupported),
-        // Learners differ while producers are busy.
-        _ => call(pool, request).await.map_err(|error| match error {
-            // A read has no effect that could be unknown.
-            ConsumerError::Unknown => busy(),
-            error => error,
-        }),
+        // A read has no effect that could be unknown.
+        Err(ConsumerError::Unknown) => Err(busy()),
+        answered => Ok(answered?.reply),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::client::session::State;
 use crate::client::{CallOutcome, ClientEffects, OpenError, Rejection};
 use crate::message::{Message, Outcome, Reply, ReplyEntries, TOO_EARLY};
 use crate::protocol::vote::Vote;
-use crate::types::{Digest, NodeId, NodeSet, Regency, SessionId, Time};
+use crate::types::{ClientId, Digest, NodeId, NodeSet, Regency, SessionId, Time};
 
 impl ClientCore {
     /// Handles a message from the link to `from`.
@@ -259,7 +259,8 @@ impl ClientCore {
         let opening = matches!(session.state, State::Opening(_));
         let fits = match reply.outcome {
             Outcome::Opened(_) => opening,
-            Outcome::Executed(bytes) => !opening && bytes.len() <= self.reply_bytes_max,
+            Outcome::Executed(bytes) if opening => bytes.len() == size_of::<ClientId>(),
+            Outcome::Executed(bytes) => bytes.len() <= self.reply_bytes_max,
             Outcome::ExecutedDigest(_) | Outcome::ExecutedReplyGone => !opening,
             Outcome::Stale | Outcome::TooFar | Outcome::SeqReused | Outcome::SessionLapsed => true,
         };
@@ -298,6 +299,10 @@ impl ClientCore {
         let call = &mut session.calls[at.place];
         let committed = |reply| CallOutcome::Committed { decree, reply };
         match reply.outcome {
+            Outcome::Executed(bytes) if matches!(session.state, State::Opening(_)) => {
+                let client = bytes.try_into().expect("the length was checked");
+                self.open_as(now, at, ClientId(client));
+            }
             Outcome::Executed(bytes) => {
                 self.receipts.on_reply(bytes.len(), now);
                 self.flights = (self.flights.0 + 1, self.flights.1 + now.since(call.since));
@@ -346,6 +351,20 @@ impl ClientCore {
         self.claims.sessions.push(id);
         self.sessions[at.session as usize].state = State::Open(id);
         fx.opened(handle, token, Ok(id));
+    }
+
+    /// The keys belong to a client with another id. Repeats the Open in its name.
+    fn open_as(&mut self, now: Time, at: CallPlace, client: ClientId) {
+        self.sender.name_client(client);
+        let session = &mut self.sessions[at.session as usize];
+        let call = &mut session.calls[at.place];
+        self.pacer.window.forget(call.bundle);
+        self.room_at = Some(Time(0));
+        (call.sent, call.looked_up) = (0, false);
+        (call.due, call.hurried_at) = (now + self.retry_time.wait(), None);
+        call.tally.reset();
+        session.unsent |= 1 << at.place;
+        self.list(at.session);
     }
 
     /// The Open names a decree that is too old. Sends another Open, at once if the client knows a

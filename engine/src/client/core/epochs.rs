@@ -20,7 +20,7 @@ impl ClientCore {
     ) -> Result<(), WeakKey> {
         let ClientCore {
             scope,
-            sender,
+            mut sender,
             learners,
             proposers,
             contacts,
@@ -44,6 +44,7 @@ impl ClientCore {
         });
         self.dates.enter(dates);
         newest.raise(self.newest.get());
+        sender.name_client(self.sender.named);
         (self.scope, self.sender) = (scope, sender);
         (self.learners, self.proposers, self.contacts) = (learners, proposers, contacts);
         self.needed_links = needed_links;

@@ -221,7 +221,7 @@ impl<S: StateMachine> Executor<S> {
             first: append.first(context),
             reply: None,
         };
-        let objection = if self.registry.clients().is_read_only(context.client) {
+        let objection = if self.registry.roster().is_read_only(context.client) {
             Some(ProducerAnswer::Refused(Refusal::Forbidden))
         } else {
             producers.objection(context.client, head, &receipt)

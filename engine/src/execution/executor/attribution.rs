@@ -11,10 +11,11 @@ use twostep_protocol::__private::Waste;
 
 use super::Executor;
 use super::ordered_append::{Guard, Marked, OrderedAppend, marked_requests, take_members};
+use super::senders::Sent;
 use crate::execution::meter::{Shares, weight};
 use crate::execution::producers::wire::Generation;
 use crate::execution::state_machine::StateMachine;
-use crate::message::batch::{BundleView, Request, RequestKind};
+use crate::message::batch::{Request, RequestKind};
 use crate::types::{ClientId, Decree, Timestamp};
 
 /// Beyond this many producers in one bundle, only the table says which sequence is next.
@@ -27,13 +28,14 @@ impl<S: StateMachine> Executor<S> {
     /// The bundle runs at `time`, in one of `decrees`.
     pub(super) fn shares_of(
         &self,
-        bundle: &BundleView<'_>,
+        sent: &Sent<'_>,
         decrees: RangeInclusive<Decree>,
         time: Timestamp,
     ) -> Shares {
         let (first, last) = decrees.into_inner();
+        let bundle = &sent.own;
         let client = bundle.client;
-        let has_room = self.room_to_append(client) > 0;
+        let has_room = sent.is_named_right && self.room_to_append(client) > 0;
         let may_run = bundle.may_run_at(time);
         let mut shares = Shares::default();
         let mut sequences = Sequences::new();
@@ -73,7 +75,7 @@ impl<S: StateMachine> Executor<S> {
 
     /// How many bytes a client may still append.
     pub(super) fn room_to_append(&self, client: ClientId) -> u64 {
-        if self.registry.clients().is_read_only(client) {
+        if self.registry.roster().is_read_only(client) {
             return 0;
         }
         self.quota_room(client).unwrap_or(u64::MAX)

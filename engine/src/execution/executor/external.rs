@@ -154,6 +154,6 @@ impl<S: StateMachine> Executor<S> {
             .decree_reply_bytes_max
             .saturating_sub(self.replies.bytes().len());
         self.replies
-            .push(client, &shortened(reply, room, &self.scope));
+            .push(self.keys_of(client), &shortened(reply, room, &self.scope));
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ordered_append::{Guard, OrderedAppend, OrderedCall, calls_of};
+use super::senders::signed;
 use super::{Duplicates, Executor};
 use crate::execution::append_keys::{Key, NewKeys};
 use crate::execution::producers::wire::{Generation, NamedAppend};
@@ -59,10 +60,13 @@ impl<S: StateMachine> Executor<S> {
             && self.duplicates == Duplicates::Suppressed
             && self.sessions.expired(decree).is_none()
             && batch.bundles().any(|bundle| bundle.count > 0)
-            && batch
-                .bundles()
-                .all(|bundle| !clients.is_read_only(bundle.client) && bundle.may_run_at(time))
-            && batch.bundles().all(|bundle| has_room(bundle.client))
+            && batch.bundles().all(|bundle| {
+                let sent = self.sender_of(signed(bundle, self.version));
+                sent.is_named_right
+                    && !clients.is_read_only(sent.signed.client)
+                    && bundle.may_run_at(time)
+                    && has_room(bundle.client)
+            })
             && calls_of(batch, self.version).all(|call| {
                 let context = self.context(call.client, &call.request, decree, time);
                 self.will_execute(&context, &call)

@@ -37,6 +37,18 @@ impl<S: StateMachine> Executor<S> {
         if settings != AgreedSettings::default() {
             image.tables.push_back(TableFrame::Settings(settings));
         }
+        let tables = &mut image.tables;
+        tables.extend(self.registry.members().image().map(TableFrame::Members));
+        tables.extend(
+            self.stream()
+                .history()
+                .after(0)
+                .cloned()
+                .map(TableFrame::History),
+        );
+        let retention = self.stream().retention();
+        let graces = retention.graces.all();
+        tables.extend(graces.map(|(id, grace)| TableFrame::Grace(id.clone(), *grace)));
         image
     }
 
@@ -103,7 +115,10 @@ impl<S: StateMachine> Executor<S> {
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
         *self.recent.shared().usage() = std::mem::take(&mut self.transactions.loaded_usage);
         *self.recent.shared().settings() = self.transactions.loaded_settings;
-        self.registry.install(registry);
+        *self.recent.shared().history() = std::mem::take(&mut self.transactions.loaded_history);
+        let members = std::mem::take(&mut self.transactions.loaded_members);
+        self.registry.install(registry, members);
+        self.share_members();
         if self.schedule.is_base(decree) {
             // An image omits a table that no decree has used yet.
             self.stream()
@@ -145,6 +160,8 @@ impl<S: StateMachine> Executor<S> {
         old.transactions.loaded_usage = usage;
         let settings = *old.stream().settings();
         old.transactions.loaded_settings = settings;
+        let history = std::mem::take(&mut *old.stream().history());
+        old.transactions.loaded_history = history;
         self.machine = old.machine;
         self.machine.enter_version(self.version);
         self.machine.enter_epoch(self.registry.configuration());
@@ -155,6 +172,7 @@ impl<S: StateMachine> Executor<S> {
     /// not fit.
     pub(crate) fn inherit_clients(&mut self, old: &Executor<S>) -> bool {
         let fits = self.registry.inherit(&old.registry).is_ok();
+        self.share_members();
         self.recent
             .resume(self.executed, self.registry.shared_clients());
         fits
@@ -185,9 +203,10 @@ impl<S: StateMachine> Executor<S> {
         if Rule::Quotas.holds_in(self.version) {
             tables
                 .loaded_usage
-                .drop_quotas_of_unlisted(self.registry.clients());
+                .drop_quotas_of_unlisted(self.registry.roster());
             *self.stream().usage() = tables.loaded_usage;
             *self.stream().settings() = tables.loaded_settings;
+            *self.stream().history() = tables.loaded_history;
         }
         tables.producers.fence_all(&self.scope);
         self.transactions.producers = tables.producers;

@@ -15,7 +15,8 @@ impl<S: StateMachine> Executor<S> {
     /// Returns at most `decree_reply_bytes_max` bytes, and none if it finds no reply.
     pub fn lookup(&mut self, bundle: &Bundle) -> Option<&Replies> {
         self.found.begin(self.replies_bytes_max);
-        let view = bundle.view();
+        let sent = self.sender_of(bundle.view());
+        let (view, correction) = (sent.own, self.correction(&sent));
         let mut head = None;
         for (request, is_first) in view.marked_requests() {
             if head.is_some_and(|head| is_member(&head, &request)) {
@@ -26,7 +27,15 @@ impl<S: StateMachine> Executor<S> {
             let found = match request.kind {
                 RequestKind::Open => self
                     .settled_open(view.client, seq, session.decree)
-                    .map(opened),
+                    .map(opened)
+                    .map(|(decree, outcome)| {
+                        (
+                            decree,
+                            correction
+                                .as_ref()
+                                .map_or(outcome, |it| Outcome::Executed(it)),
+                        )
+                    }),
                 _ if session.decree <= self.executed => {
                     let operation = self.sessions.fingerprint(view.client, &request, is_first);
                     self.sessions.recall(view.client, session, seq, operation)
@@ -46,7 +55,7 @@ impl<S: StateMachine> Executor<S> {
             if len > self.decree_reply_bytes_max {
                 break;
             }
-            self.found.push(view.client, &reply);
+            self.found.push(sent.signed.client, &reply);
         }
         (!self.found.bytes().is_empty()).then_some(&self.found)
     }
@@ -55,6 +64,7 @@ impl<S: StateMachine> Executor<S> {
     /// they were ordered now. Leaves out a request if this learner has not reached the decree that
     /// opens its session.
     pub(super) fn settled(&mut self, client: ClientId, names: &[u8]) -> Option<RequestNames<'_>> {
+        let actor = self.actor(client);
         let with_decree = || {
             let (names, decree) = names.split_last_chunk()?;
             Some((
@@ -67,14 +77,14 @@ impl<S: StateMachine> Executor<S> {
         self.names.clear();
         for (session, seq) in names.iter() {
             let settled = if session.is_opening() {
-                self.settled_open(names.client, seq, session.decree)
+                self.settled_open(actor, seq, session.decree)
                     .is_some_and(|opened| !opened.is_ok_and(|id| id.decree > up_to))
             } else {
                 session.decree <= self.executed
-                    && self.sessions.settled(names.client, session, seq)
+                    && self.sessions.settled(actor, session, seq)
                     && self
                         .sessions
-                        .executed_in(client, session, seq)
+                        .executed_in(actor, session, seq)
                         .is_none_or(|decree| decree <= up_to)
             };
             if settled {
@@ -91,7 +101,7 @@ impl<S: StateMachine> Executor<S> {
         nonce: Seq,
         recent: Decree,
     ) -> Option<Result<SessionId, Outcome<'static>>> {
-        if self.registry.clients().has_revoked(client) {
+        if self.registry.roster().has_revoked(client) {
             return Some(Err(Outcome::SessionLapsed));
         }
         self.sessions

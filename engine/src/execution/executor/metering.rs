@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use twostep_protocol::__private::{Allowances, DECREE_COST_BYTES, Forecast, Usage, Waste};
 
 use super::Executor;
+use super::senders::{Sent, signed};
 use crate::execution::meter::{Metered, Shares};
 use crate::execution::state_machine::StateMachine;
-use crate::message::batch::{Batch, Bundle, BundleView};
+use crate::message::batch::{Batch, Bundle};
 use crate::types::{Decree, Timestamp};
 
 /// A bundle between its judgement and the end of its execution.
@@ -60,12 +61,12 @@ impl<S: StateMachine> Executor<S> {
     #[inline]
     pub(super) fn begin_metering(
         &self,
-        bundle: &BundleView<'_>,
+        sent: &Sent<'_>,
         decree: Decree,
         time: Timestamp,
     ) -> Option<Metering> {
         self.meter.is_on().then(|| Metering {
-            shares: self.shares_of(bundle, decree..=decree, time),
+            shares: self.shares_of(sent, decree..=decree, time),
             executed_before: self.executed_weight(),
         })
     }
@@ -74,13 +75,13 @@ impl<S: StateMachine> Executor<S> {
     pub(super) fn end_metering(
         &mut self,
         mut metering: Metering,
-        bundle: &BundleView<'_>,
+        sent: &Sent<'_>,
         decree: Decree,
         bundles: u32,
     ) {
         let executed = self.executed_weight() - metering.executed_before;
         metering.shares.limit_appended(executed);
-        self.add_usage(metering.shares, bundle, decree, bundles);
+        self.add_usage(metering.shares, sent, decree, bundles);
     }
 
     /// A decree runs tentatively only if each of its requests appends.
@@ -91,7 +92,8 @@ impl<S: StateMachine> Executor<S> {
         };
         for bundle in batch.bundles() {
             if self.meter.is_on() {
-                self.add_usage(shares, &bundle, decree, batch.len());
+                let sent = self.sender_of(signed(bundle, self.version));
+                self.add_usage(shares, &sent, decree, batch.len());
             }
         }
     }
@@ -101,24 +103,24 @@ impl<S: StateMachine> Executor<S> {
         if !self.meter.is_on() {
             return;
         }
-        let view = bundle.view();
+        let sent = self.sender_of(bundle.view());
         // A leader takes a bundle only once its least time has come.
         let decrees = self.executed.next()..=self.executed.plus(self.limits.window);
-        let shares = self.shares_of(&view, decrees, Timestamp(u64::MAX));
+        let shares = self.shares_of(&sent, decrees, Timestamp(u64::MAX));
         self.meter.usages.push(Usage {
             forecast: Some(Forecast {
                 bundle: bundle.digest(),
                 is_settled: !shares.has_new_request,
             }),
-            ..shares.usage(self.executed, &view, 1)
+            ..shares.usage(self.executed, &sent.signed, 1)
         });
     }
 
-    fn add_usage(&mut self, shares: Shares, bundle: &BundleView<'_>, decree: Decree, bundles: u32) {
-        let usage = shares.usage(decree, bundle, bundles);
+    fn add_usage(&mut self, shares: Shares, sent: &Sent<'_>, decree: Decree, bundles: u32) {
+        let usage = shares.usage(decree, &sent.signed, bundles);
         let assembled_bytes = std::mem::take(&mut self.meter.assembled_bytes);
         self.meter.add(Usage {
-            room_bytes: self.room_to_append(bundle.client),
+            room_bytes: self.room_to_append(sent.own.client),
             appended_bytes: usage.appended_bytes + assembled_bytes,
             ..usage
         });

@@ -17,8 +17,8 @@
 //! also keeps its state for the next start (`resumption.rs`). `read_back.rs` proves that a state
 //! machine can read its images.
 //!
-//! Admins send requests about the cluster itself. The `registry` executes these in place of the
-//! state machine.
+//! Admins send requests about the cluster itself. `administration.rs` executes these in place of the
+//! state machine. `senders.rs` says for which client a bundle runs.
 //!
 //! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large
 //! operation. A decree may be executed before it is decided: see `tentative.rs`. `queries.rs`
@@ -35,6 +35,7 @@
 //!   client gets `ExecutedReplyGone`. It answers no duplicate that would need more.
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
+mod administration;
 mod appends;
 mod attribution;
 mod body_length;
@@ -53,6 +54,7 @@ mod reply_budget;
 mod requests;
 mod resumption;
 mod schedule;
+mod senders;
 mod tentative;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -493,11 +495,13 @@ impl<S: StateMachine> Executor<S> {
         self.stream().retention().enter(configuration);
         self.keep_soon();
         self.body_length = BodyLength::new(configuration);
+        let had_members = !self.registry.members().is_empty();
         self.registry.enter(configuration, verifier);
         if self.machine.makes_blocks() {
             self.registry.admit_learners();
         }
-        self.drop_revoked();
+        self.share_members();
+        self.drop_revoked(self.time, had_members);
     }
 
     pub fn executed(&self) -> Decree {

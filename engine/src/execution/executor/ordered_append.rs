@@ -5,6 +5,7 @@ use std::ops::Range;
 use twostep_protocol::__private::Rule;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::senders::signed;
 use crate::execution::append_batch::{BatchHead, is_member};
 use crate::execution::append_keys::Key;
 use crate::execution::producers::wire::{
@@ -168,9 +169,10 @@ pub(super) struct OrderedCall<'a> {
 pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = OrderedCall<'_>> {
     let mut start = 0;
     batch.bundles().flat_map(move |bundle| {
-        let mut requests = marked_requests(&bundle);
+        let calls = signed(bundle, version);
+        let mut requests = marked_requests(&calls);
         let mut next = requests.next();
-        let mut index = start;
+        let mut index = start + u32::from(calls.count < bundle.count);
         start += u32::try_from(bundle.count).expect("a bundle has few requests");
         std::iter::from_fn(move || {
             let Marked { request, is_first } = std::mem::replace(&mut next, requests.next())?;

@@ -27,14 +27,15 @@ impl<S: StateMachine> Executor<S> {
     /// Answers a client's unordered query. None if the state machine has failed.
     pub(super) fn answer_query(
         &mut self,
-        client: ClientId,
+        keys: ClientId,
         number: u64,
         question: &[u8],
     ) -> Option<Input<'_>> {
+        let client = self.actor(keys);
         self.reply.clear();
         let answers = if let Some(page) = PageQuestion::parse(question) {
             let recent = self.recent.shared().lock();
-            page.answer(&recent, client, self.reply_bytes_max, &mut self.reply);
+            page.answer(&recent, keys, self.reply_bytes_max, &mut self.reply);
             true
         } else if Rule::AgreedRetention.holds_in(self.version)
             && let Some(KeyQuestion { key, checksum }) = KeyQuestion::parse(question)
@@ -56,7 +57,7 @@ impl<S: StateMachine> Executor<S> {
         {
             let table = self.recent.shared().retention();
             table
-                .read(client, self.registry.clients(), &request)
+                .read(client, self.registry.roster(), &request)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else if Rule::ClusterRequests.holds_in(self.version)
@@ -76,7 +77,7 @@ impl<S: StateMachine> Executor<S> {
             return None;
         }
         Some(Input::Answered {
-            client,
+            client: keys,
             number,
             decree: self.executed,
             reply: answers.then_some(&self.reply),

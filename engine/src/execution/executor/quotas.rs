@@ -85,6 +85,6 @@ impl<S: StateMachine> Executor<S> {
         let outside = retention.last_outside();
         drop(retention);
         let mut usage = self.recent.shared().usage();
-        usage.on_decree(decree, &mut self.charges, outside, self.registry.clients());
+        usage.on_decree(decree, &mut self.charges, outside, self.registry.roster());
     }
 }

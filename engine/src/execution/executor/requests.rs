@@ -1,18 +1,13 @@
 //! Executes the requests of one decree. The session table filters out duplicates.
 
 use arrayvec::ArrayVec;
-use twostep_protocol::__private::Rule;
 
 use super::external::Deferred;
 use super::ordered_append::{Marked, OrderedAppend, marked_requests, take_members};
 use super::reply_budget::shortened;
+use super::senders::{Sent, signed};
 use super::{Duplicates, Executor, queries};
-use crate::execution::cluster_request::ClusterRequest;
-use crate::execution::management;
 use crate::execution::meter::weight;
-use crate::execution::producers::ORDERED_PAGE_NAMES;
-use crate::execution::producers::wire::ProducerRequest;
-use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, LOOKS_AHEAD_BYTES, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
@@ -59,12 +54,22 @@ impl<S: StateMachine> Executor<S> {
             index: 0,
             ahead: is_large.then(|| batch.bundles().flat_map(|bundle| bundle.requests())),
         };
-        for bundle in batch.bundles() {
-            let read_only = self.registry.clients().is_read_only(bundle.client);
+        for ordered in batch.bundles() {
+            let sent = self.sender_of(signed(ordered, self.version));
+            let bundle = sent.own;
+            if bundle.count < ordered.count {
+                position.advance(&mut self.machine);
+                self.recent.tally.add(1, &[]);
+            }
+            if !sent.is_named_right {
+                self.refuse_misnamed(&sent, decree, time, batch.len(), &mut position);
+                continue;
+            }
+            let read_only = self.registry.clients().is_read_only(sent.signed.client);
             let may_run = bundle.may_run_at(time);
             let has_runs =
                 may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
-            let metering = self.begin_metering(&bundle, decree, time);
+            let metering = self.begin_metering(&sent, decree, time);
             let is_full = self.is_quota_full(bundle.client);
             let mut requests = marked_requests(&bundle);
             let mut next = requests.next();
@@ -109,7 +114,7 @@ impl<S: StateMachine> Executor<S> {
                         self.close(bundle.client, &request, decree);
                     }
                     RequestKind::Open => {
-                        self.open(bundle.client, &request, SessionId { decree, index });
+                        self.open(&sent, &request, SessionId { decree, index });
                     }
                     RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
                         let fingerprint =
@@ -139,10 +144,36 @@ impl<S: StateMachine> Executor<S> {
                 }
             }
             if let Some(metering) = metering {
-                self.end_metering(metering, &bundle, decree, batch.len());
+                self.end_metering(metering, &sent, decree, batch.len());
             }
         }
         self.execute_deferred(deferred)
+    }
+
+    /// Settles each request of a bundle that followers would report under another client, so that no
+    /// proposer waits for it. It closes only sessions of the client that has the keys.
+    #[cold]
+    fn refuse_misnamed<'a>(
+        &mut self,
+        sent: &Sent<'a>,
+        decree: Decree,
+        time: Timestamp,
+        bundles: u32,
+        position: &mut Position<impl Iterator<Item = Request<'a>>>,
+    ) {
+        let metering = self.begin_metering(sent, decree, time);
+        for (request, _) in sent.own.marked_requests() {
+            let index = position.advance(&mut self.machine);
+            self.recent.skip(index);
+            if request.kind == RequestKind::Open {
+                self.open(sent, &request, SessionId { decree, index });
+            } else {
+                self.close(sent.own.client, &request, decree);
+            }
+        }
+        if let Some(metering) = metering {
+            self.end_metering(metering, sent, decree, bundles);
+        }
     }
 
     /// The fast path: executes requests from `next` on, while they are new operations in the
@@ -162,6 +193,7 @@ impl<S: StateMachine> Executor<S> {
             decree,
             ..
         } = context;
+        let keys = self.keys_of(client);
         self.sessions.run(client, (session, seq), decree, |table| {
             while let Some(Marked { request, is_first }) = *next
                 && request.session == session
@@ -196,7 +228,7 @@ impl<S: StateMachine> Executor<S> {
                     .decree_reply_bytes_max
                     .saturating_sub(self.replies.bytes().len());
                 self.replies
-                    .push(client, &shortened(reply, room, &self.scope));
+                    .push(keys, &shortened(reply, room, &self.scope));
                 self.operations += 1;
                 self.recent.tally.add(1, &[request.operation]);
                 self.charges.add_appended(client, &[request.operation]);
@@ -205,9 +237,11 @@ impl<S: StateMachine> Executor<S> {
         })
     }
 
-    fn open(&mut self, client: ClientId, request: &Request<'_>, id: SessionId) {
+    fn open(&mut self, sent: &Sent<'_>, request: &Request<'_>, id: SessionId) {
+        let client = sent.own.client;
         let recent = request.session.decree;
-        let clients = self.registry.clients();
+        let correction = self.correction(sent);
+        let clients = self.registry.roster();
         let result = if !self.registry.may_open(client) {
             Err(Outcome::SessionLapsed)
         } else {
@@ -222,9 +256,12 @@ impl<S: StateMachine> Executor<S> {
             session: request.session,
             seq: request.seq,
             decree: result.map_or(id.decree, |opened| opened.decree),
-            outcome: result.map_or_else(|refused| refused, Outcome::Opened),
+            outcome: match &correction {
+                Some(client) => Outcome::Executed(client),
+                None => result.map_or_else(|refused| refused, Outcome::Opened),
+            },
         };
-        self.replies.push(client, &reply);
+        self.replies.push(sent.signed.client, &reply);
     }
 
     /// Closes a session. The first request and all its duplicates get the same reply.
@@ -245,7 +282,7 @@ impl<S: StateMachine> Executor<S> {
             decree,
             outcome,
         };
-        self.replies.push(client, &reply);
+        self.replies.push(self.keys_of(client), &reply);
     }
 
     pub(super) fn context(
@@ -280,13 +317,13 @@ impl<S: StateMachine> Executor<S> {
             ..
         } = *request;
         let Context { client, decree, .. } = *context;
+        let keys = self.keys_of(client);
         let verdict = match self.duplicates {
             Duplicates::Suppressed => Some(self.sessions.judge(client, session, seq, fingerprint)),
             Duplicates::Executed => None,
         };
         let is_new = matches!(verdict, None | Some(SessionVerdict::Execute(_)));
-        let mut revoked = None;
-        let changes = self.registry.clients().changes();
+        let mut aftermath = None;
         let (decree, outcome) = match verdict {
             Some(SessionVerdict::Repeat { decree, outcome }) => {
                 if let Outcome::Executed(reply) = outcome
@@ -299,55 +336,16 @@ impl<S: StateMachine> Executor<S> {
             }
             Some(SessionVerdict::Refuse(outcome)) => (decree, outcome),
             execute => {
-                let machine = &mut self.machine;
-                let reply = &mut self.reply;
+                let ticket = match execute {
+                    Some(SessionVerdict::Execute(ticket)) => Some(ticket),
+                    _ => None,
+                };
                 self.caller = Some(client);
                 let mut outcome = if request.kind == RequestKind::Admin {
-                    reply.clear();
-                    let bytes_max = context.reply_bytes_max;
-                    let producers = &mut self.transactions.producers;
-                    match ProducerRequest::parse(operation)
-                        .filter(|_| Rule::NamedProducers.holds_in(self.version))
-                    {
-                        Some(request) if self.registry.clients().is_read_only(client) => {
-                            producers
-                                .read(client, request, ORDERED_PAGE_NAMES)
-                                .write(bytes_max, reply);
-                        }
-                        Some(request) => producers
-                            .execute(context, &self.scope, request)
-                            .write(bytes_max, reply),
-                        None if Rule::AgreedRetention.holds_in(self.version)
-                            && let Some(request) = RetentionRequest::parse(operation)
-                            && request.is_known_in(self.version) =>
-                        {
-                            let registry = &self.registry;
-                            let mut table = self.recent.shared().retention();
-                            table
-                                .execute(
-                                    context,
-                                    registry.configuration(),
-                                    registry.clients(),
-                                    request,
-                                )
-                                .write(bytes_max, reply);
-                        }
-                        None if Rule::ClusterRequests.holds_in(self.version)
-                            && ClusterRequest::is_meant_by(operation) =>
-                        {
-                            let tables = self.recent.shared();
-                            management::execute(&mut self.registry, tables, client, operation)
-                                .write(bytes_max, reply);
-                        }
-                        None => {
-                            revoked = self
-                                .registry
-                                .execute(decree, client, operation, bytes_max, reply);
-                        }
-                    }
-                    Outcome::Executed(reply)
+                    aftermath = Some(self.administer(context, operation));
+                    Outcome::Executed(&self.reply)
                 } else {
-                    run(machine, context, request, reply)
+                    run(&mut self.machine, context, request, &mut self.reply)
                 };
                 self.caller = None;
                 if let Outcome::Executed(reply) = outcome
@@ -355,7 +353,7 @@ impl<S: StateMachine> Executor<S> {
                 {
                     outcome = Outcome::ExecutedReplyGone;
                 }
-                if let Some(SessionVerdict::Execute(ticket)) = execute {
+                if let Some(ticket) = ticket {
                     let kept = match outcome {
                         Outcome::Executed(reply) => Some(reply),
                         _ => None,
@@ -375,33 +373,11 @@ impl<S: StateMachine> Executor<S> {
             .decree_reply_bytes_max
             .saturating_sub(self.replies.bytes().len());
         self.replies
-            .push(client, &shortened(reply, room, &self.scope));
-        if let Some(revoked) = revoked {
-            self.sessions.drop_client(revoked);
-        }
-        if self.registry.clients().changes() != changes {
-            self.drop_revoked();
-            self.transactions
-                .producers
-                .reclaim(|client| self.registry.clients().has_revoked(client));
+            .push(keys, &shortened(reply, room, &self.scope));
+        if let Some(aftermath) = aftermath {
+            self.clean_up(aftermath, context.time);
         }
         is_new
-    }
-
-    /// Ends the sessions of all revoked clients. Some are revoked with their node, when an epoch
-    /// ends or admins withdraw a change.
-    pub(super) fn drop_revoked(&mut self) {
-        if Rule::RevocationEndsSessions.holds_in(self.version) {
-            for entry in self.registry.clients().revoked() {
-                let client = entry.public.client_id();
-                self.sessions.drop_client(client);
-                self.transactions.keys.drop_horizon(client);
-            }
-            let is_revoked = |client| self.registry.clients().has_revoked(client);
-            self.stream().retention().drop_revoked(is_revoked);
-            let clients = self.registry.clients();
-            self.stream().usage().drop_quotas_of_unlisted(clients);
-        }
     }
 }
 

@@ -21,6 +21,8 @@
 //! sessions or names, repeat a request, have a refused append, or have long replies.
 
 use super::forecast::Forecast;
+use std::sync::Arc;
+
 use super::ordered_append::{OrderedCall, calls_of};
 use super::requests::run;
 use super::{Executor, time_after};
@@ -85,11 +87,12 @@ impl<S: StateMachine> Executor<S> {
         replies.begin(self.replies_bytes_max);
         let bytes_max = TENTATIVE_BYTES_MAX.min(self.decree_reply_bytes_max);
         let mut fits = true;
+        let members = Arc::clone(self.registry.members());
         self.run_calls(decree, time, batch, |client, reply| {
             fits &= matches!(reply.outcome, Outcome::Executed(_))
                 && replies.bytes().len() + reply_bytes_max(reply) <= bytes_max;
             if fits {
-                replies.push(client, reply);
+                replies.push(members.keys.keys_of(client), reply);
             }
         });
         self.chain.bytes += batch.body().len();

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::wire::{ConsumerId, Report, RetentionRefusal};
+use crate::execution::members::Members;
 use crate::execution::producers::wire::Place;
+use crate::types::ClientId;
 
 /// The most consumers of one client, and of all.
 pub(super) const NAMES_MAX: usize = 256;
-const ALL_NAMES_MAX: usize = 16_384;
+pub(super) const ALL_NAMES_MAX: usize = 16_384;
 /// Each consumer keeps its newest digests, since its peers reach a place at other times.
 const REPORTS_MAX: usize = 16;
 /// The most commits of one client in one second of agreed time.
@@ -107,19 +109,21 @@ impl Consumers {
         Some(consumer)
     }
 
-    pub fn remove_clients(&mut self, is_removed: impl Fn([u8; 16]) -> bool) {
-        let ids = self.all.keys().filter(|id| is_removed(id.client));
-        for id in Vec::from_iter(ids.cloned()) {
-            self.remove(&id);
-        }
+    pub fn ids_of(&self, is_meant: impl Fn([u8; 16]) -> bool) -> Vec<ConsumerId> {
+        self.all
+            .keys()
+            .filter(|id| is_meant(id.client))
+            .cloned()
+            .collect()
     }
 
-    /// Creates the consumer, or moves it forwards.
+    /// Creates the consumer, or moves it.
     pub fn commit(
         &mut self,
         id: &ConsumerId,
         place: Place,
         digest: Option<String>,
+        members: &Members,
     ) -> Result<(), RetentionRefusal> {
         let mut consumer = match self.remove(id) {
             Some(known) => Arc::unwrap_or_clone(known),
@@ -135,6 +139,10 @@ impl Consumers {
                 is_diverged: false,
             },
         };
+        if place < consumer.place {
+            consumer.reports.retain(|report| report.place <= place);
+            consumer.compared_at = consumer.compared_at.min(Some(place));
+        }
         consumer.place = place;
         if let Some(digest) = digest {
             consumer.reports.pop_back_if(|last| last.place == place);
@@ -144,12 +152,13 @@ impl Consumers {
             consumer.reports.push_back(Report { place, digest });
         }
         self.insert(id.clone(), Arc::new(consumer));
-        self.compare(&id.name, place);
+        self.compare(&id.name, place, members);
         Ok(())
     }
 
-    /// A replica has diverged unless its digest for this place has more reports than any other one.
-    fn compare(&mut self, name: &str, place: Place) {
+    /// A replica has diverged unless its digest for this place has more witnesses than any other one.
+    /// All clients of a member are one witness.
+    fn compare(&mut self, name: &str, place: Place, members: &Members) {
         let id = |client| ConsumerId {
             name: name.to_owned(),
             client,
@@ -159,18 +168,26 @@ impl Consumers {
             Some(report.digest.clone())
         };
         let replicas = self.all.range_mut(id([0; 16])..=id([u8::MAX; 16]));
-        let replicas =
-            Vec::from_iter(replicas.filter_map(|(_, one)| Some((with_digest(one)?, one))));
-        if replicas.len() < 2 {
+        let replicas = Vec::from_iter(replicas.filter_map(|(id, one)| {
+            let witness = members.member_of(ClientId(id.client)).ok_or(id.client);
+            Some((with_digest(one)?, witness, one))
+        }));
+        let reports = BTreeSet::from_iter(
+            replicas
+                .iter()
+                .map(|(digest, witness, _)| (digest, *witness)),
+        );
+        // Replicas of one member that agree prove nothing, and must not clear an earlier finding.
+        if reports.len() < 2 {
             return;
         }
         let mut votes = BTreeMap::<String, usize>::new();
-        for (digest, _) in &replicas {
+        for (digest, _) in reports {
             *votes.entry(digest.clone()).or_default() += 1;
         }
         let most = votes.values().copied().max();
         votes.retain(|_, count| Some(*count) == most);
-        for (digest, replica) in replicas {
+        for (digest, _, replica) in replicas {
             if replica.compared_at <= Some(place) {
                 let replica = Arc::make_mut(replica);
                 replica.compared_at = Some(place);

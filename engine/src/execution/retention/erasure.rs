@@ -91,7 +91,11 @@ impl RetentionTable {
 
     /// Whether a named consumer stands in the last expired decree, below this index.
     fn is_consumer_before(&self, index: u32) -> bool {
-        let mut places = self.consumers.places_in(self.head.marks.expired.decree);
+        let decree = self.head.marks.expired.decree;
+        let mut places = self
+            .consumers
+            .places_in(decree)
+            .chain(self.graces.places_in(decree));
         places.any(|place| place.index < index)
     }
 }

@@ -5,6 +5,7 @@
 
 mod consumers;
 pub(crate) mod erasure;
+pub(crate) mod grace;
 mod image;
 mod marks;
 mod requests;
@@ -20,6 +21,7 @@ use twostep_protocol::__private::Rule;
 
 use self::consumers::{CommitRate, Consumers};
 use self::erasure::Erasure;
+use self::grace::Graces;
 pub(crate) use self::image::{FRAME_PREFIX, RetentionFrame};
 use self::marks::{Mark, Marks, nanos, tick};
 use self::setting::{Retention, RetentionSetting, only_orders};
@@ -36,6 +38,7 @@ pub(crate) struct RetentionTable {
     head: Head,
     erasure: Erasure,
     consumers: Consumers,
+    pub graces: Graces,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +107,7 @@ impl RetentionTable {
 
     /// All requests of this decree are executed.
     pub fn on_decree(&mut self, decree: Decree, time: Timestamp, weight: Weight) {
+        self.graces.expire(time);
         let head = &mut self.head;
         if head.marks.now.decree == 0 {
             head.unmarked = decree.0 - 1;
@@ -136,11 +140,54 @@ impl RetentionTable {
     /// Admins have set the agreed time back.
     pub fn set_time_back(&mut self, time: Timestamp) {
         self.head.marks.set_back(time.0);
+        self.graces.set_back(time);
     }
 
-    pub fn drop_revoked(&mut self, is_revoked: impl Fn(ClientId) -> bool) {
-        self.consumers
-            .remove_clients(|client| is_revoked(ClientId(client)));
+    /// With `grace_from`, their backlog stays for the grace period from that time on.
+    pub fn drop_revoked(
+        &mut self,
+        is_revoked: impl Fn(ClientId) -> bool,
+        grace_from: Option<Timestamp>,
+    ) {
+        for id in self.consumers.ids_of(|client| is_revoked(ClientId(client))) {
+            self.delete(&id, grace_from);
+        }
+    }
+
+    /// Returns whether the consumer existed.
+    fn delete(&mut self, id: &ConsumerId, grace_from: Option<Timestamp>) -> bool {
+        let deleted = self.consumers.remove(id);
+        if let Some((consumer, now)) = deleted.as_ref().zip(grace_from) {
+            self.graces.begin(id.clone(), consumer.place, now);
+        }
+        deleted.is_some()
+    }
+
+    /// Deletes one consumer of a client, or all, and ends their grace. Returns whether there was any.
+    pub fn release(&mut self, client: ClientId, name: Option<&str>) -> bool {
+        let client = client.0;
+        let ids = match name.map(str::to_owned) {
+            Some(name) => vec![ConsumerId { name, client }],
+            None => [
+                self.consumers.ids_of(|it| it == client),
+                self.graces.of_client(client),
+            ]
+            .concat(),
+        };
+        let mut was_held = false;
+        for id in &ids {
+            was_held |= self.delete(id, None) | self.graces.remove(id).is_some();
+        }
+        was_held
+    }
+
+    /// The first decree from this one on in which a consumer stands, or stood lately.
+    fn held_from(&self, decree: u64) -> Option<u64> {
+        let both = [
+            self.consumers.first_from(decree),
+            self.graces.first_from(decree),
+        ];
+        both.into_iter().flatten().min()
     }
 
     /// The newest kept mark that expires under this setting.
@@ -152,13 +199,20 @@ impl RetentionTable {
         let unheld =
             beyond.partition_point(|mark| last.bytes - mark.bytes >= setting.consumer_hold);
         let overruns_below = beyond[..unheld].last().unwrap_or(&marks.expired).decree;
-        let slowest = self.consumers.first_from(overruns_below);
+        let slowest = self.held_from(overruns_below);
         let unneeded = beyond.partition_point(|mark| slowest.is_none_or(|at| mark.decree <= at));
         beyond[..unneeded].last().copied()
     }
 
     /// When an idle cluster needs a decree, so that its operations age.
     pub fn wake_at(&self) -> Option<Timestamp> {
+        [self.next_tick(), self.graces.next_end()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn next_tick(&self) -> Option<Timestamp> {
         let retention = self.setting()?.retention;
         let marks = &self.head.marks;
         let next = marks.now.time.saturating_add(nanos(tick(retention.age()?)));
@@ -248,7 +302,7 @@ impl RetentionTable {
             last,
             bytes: (retention.bytes()).map(|bytes| bytes.saturating_sub(marks.now.bytes)),
             since: retention.age().map(|age| now.saturating_sub(age)),
-            held_from: self.consumers.first_from(0),
+            held_from: self.held_from(0),
         };
         (marks.expired.decree < last).then_some(share)
     }

@@ -5,8 +5,9 @@ use twostep_protocol::__private::Rule;
 use super::RetentionTable;
 use super::setting::{AdminSignature, RetentionChange};
 use super::wire::{ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest};
-use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
+use crate::execution::members::Members;
+use crate::execution::members::roster::Roster;
 use crate::execution::producers::wire::{Place, is_valid_name};
 use crate::execution::state_machine::Context;
 use crate::types::{ClientId, Decree};
@@ -14,16 +15,48 @@ use crate::types::{ClientId, Decree};
 /// The most consumers in one answer. A decree may hold many requests for a list.
 const PAGE_CONSUMERS: usize = 32;
 
+/// What one client alone may do to a consumer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Right {
+    None,
+    /// It may delete the consumer, but not its backlog.
+    Undoable,
+    Whole,
+}
+
+impl Right {
+    fn of(
+        sender: ClientId,
+        is_admin: bool,
+        owner: ClientId,
+        epoch: &Configuration,
+        members: &Members,
+    ) -> Right {
+        let rules_alone = epoch.admins().needed <= 1 || !Rule::Members.holds_in(epoch.version());
+        match members.member_of(owner) {
+            _ if sender == owner || is_admin && rules_alone => Right::Whole,
+            Some(member) if is_admin && members.member_of(sender) == Some(member) => Right::Whole,
+            None if is_admin => Right::Undoable,
+            _ => Right::None,
+        }
+    }
+}
+
+fn is_valid(id: &ConsumerId, digest: Option<&str>) -> bool {
+    is_valid_name(&id.name) && digest.is_none_or(is_valid_name)
+}
+
 impl RetentionTable {
     pub fn execute(
         &mut self,
         context: &Context,
         epoch: &Configuration,
-        clients: &ClientDirectory,
+        clients: Roster<'_>,
         request: RetentionRequest,
     ) -> RetentionAnswer {
         let client = context.client;
-        let is_admin = epoch.admins().get(client).is_some();
+        let is_admin = epoch.admins().get(clients.keys_of(client)).is_some();
+        let members = clients.members;
         let done = match request {
             RetentionRequest::Set { change, signatures } if is_admin => {
                 self.set(change, &signatures, epoch, context.decree)
@@ -32,9 +65,41 @@ impl RetentionTable {
                 name,
                 place,
                 digest,
-            } if !clients.is_order_withheld(client) => self.commit(context, name, place, digest),
-            RetentionRequest::Delete(id) if is_admin || id.client == client.0 => {
-                let existed = self.consumers.remove(&id).is_some();
+            } if !clients.is_order_withheld(client) => {
+                let id = ConsumerId {
+                    name,
+                    client: client.0,
+                };
+                match self.consumers.get(&id).filter(|known| place < known.place) {
+                    Some(known) if is_valid(&id, digest.as_deref()) => {
+                        Err(RetentionRefusal::Behind { last: known.place })
+                    }
+                    _ => self.commit(context, &id, place, digest, members),
+                }
+            }
+            RetentionRequest::Rewind { name, place } if !clients.is_order_withheld(client) => {
+                let id = ConsumerId {
+                    name,
+                    client: client.0,
+                };
+                self.commit(context, &id, place, None, members)
+            }
+            RetentionRequest::Delete(ref id) | RetentionRequest::Release(ref id) => {
+                // A client that has got new keys may know only their id.
+                let owner = members.keys.client_of(ClientId(id.client));
+                let id = ConsumerId {
+                    name: id.name.clone(),
+                    client: owner.0,
+                };
+                let right = Right::of(client, is_admin, owner, epoch, members);
+                let existed = match (&request, right) {
+                    (RetentionRequest::Delete(_), Right::Undoable | Right::Whole) => {
+                        let has_grace = !members.is_empty() || right == Right::Undoable;
+                        self.delete(&id, has_grace.then_some(context.time))
+                    }
+                    (_, Right::Whole) => self.release(owner, Some(&id.name)),
+                    _ => return RetentionAnswer::Refused(RetentionRefusal::Forbidden),
+                };
                 return RetentionAnswer::Deleted { existed };
             }
             other => return self.read(client, clients, &other),
@@ -46,7 +111,7 @@ impl RetentionTable {
     pub fn read(
         &self,
         client: ClientId,
-        clients: &ClientDirectory,
+        clients: Roster<'_>,
         request: &RetentionRequest,
     ) -> RetentionAnswer {
         match request {
@@ -91,17 +156,13 @@ impl RetentionTable {
     fn commit(
         &mut self,
         context: &Context,
-        name: String,
+        id: &ConsumerId,
         place: Place,
         digest: Option<String>,
+        members: &Members,
     ) -> Result<(), RetentionRefusal> {
-        if !is_valid_name(&name) || !digest.as_deref().is_none_or(is_valid_name) {
+        if !is_valid(id, digest.as_deref()) {
             return Err(RetentionRefusal::Malformed);
-        }
-        let client = context.client.0;
-        let id = ConsumerId { name, client };
-        if let Some(known) = self.consumers.get(&id).filter(|known| place < known.place) {
-            return Err(RetentionRefusal::Behind { last: known.place });
         }
         let newest = context.decree.0 - 1;
         if place.decree > newest {
@@ -111,7 +172,9 @@ impl RetentionTable {
         if place.decree < expired {
             return Err(RetentionRefusal::Gone { expired });
         }
-        self.head.rate.admit(client, context.time.0)?;
-        self.consumers.commit(&id, place, digest)
+        self.head.rate.admit(id.client, context.time.0)?;
+        self.consumers.commit(id, place, digest, members)?;
+        self.graces.on_commit(id, place);
+        Ok(())
     }
 }

@@ -114,6 +114,22 @@ impl Retention {
         self.seconds().map(Duration::from_secs)
     }
 
+    /// For people, who might take `6m` for months: `6 minutes`, or `7 days or 500GiB`.
+    pub fn in_words(self) -> String {
+        let age = self.seconds().map(|seconds| {
+            let mut units = SECONDS.iter().zip(["day", "hour", "minute", "second"]);
+            let exact = units.find(|((_, unit), _)| seconds.is_multiple_of(*unit));
+            let ((_, unit), name) = exact.expect("the last unit is 1");
+            let plural = if seconds == *unit { "" } else { "s" };
+            format!("{} {name}{plural}", seconds / unit)
+        });
+        match (age, self.bytes().map(Retention::Bytes)) {
+            (Some(age), Some(size)) => format!("{age} or {size}, whichever is reached first"),
+            (Some(age), None) => age,
+            (None, _) => self.to_string(),
+        }
+    }
+
     /// Whether a cluster of this protocol version can have it.
     pub fn is_known_in(self, version: u32) -> bool {
         !matches!(self, Retention::Both { .. }) || Rule::AgeAndSize.holds_in(version)
@@ -232,7 +248,7 @@ impl RetentionChange {
 
     /// Whether enough admins of this epoch have signed it.
     pub fn is_signed(self, signatures: &[AdminSignature], now: &Configuration) -> bool {
-        AdminSignature::suffice(signatures, &self, now)
+        AdminSignature::enough_signers(signatures, &self, now).is_some()
     }
 }
 
@@ -247,12 +263,12 @@ impl AdminSignature {
         }
     }
 
-    /// Whether enough admins of this epoch have signed the change.
-    pub(crate) fn suffice(
+    /// The admins of this epoch that have signed the change. None if they are too few.
+    pub(crate) fn enough_signers(
         signatures: &[AdminSignature],
         change: &(impl Signable + Clone),
         now: &Configuration,
-    ) -> bool {
+    ) -> Option<Vec<ClientId>> {
         let scope = now.shared_scope();
         let verified = |one: &AdminSignature| {
             let admin = ClientId(one.admin);
@@ -266,6 +282,6 @@ impl AdminSignature {
         };
         let checked = signatures.iter().take(usize::from(u8::MAX));
         let signers = std::collections::BTreeSet::from_iter(checked.filter_map(verified));
-        signers.len() >= now.admins().needed.max(1)
+        (signers.len() >= now.admins().needed.max(1)).then(|| Vec::from_iter(signers))
     }
 }

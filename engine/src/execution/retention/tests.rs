@@ -7,6 +7,7 @@ use super::*;
 use crate::clients::{Admins, ClientDirectory};
 use crate::configuration::testing::{cluster, identity};
 use crate::configuration::{Admission, Limits};
+use crate::execution::members::roster::Roster;
 use crate::execution::producers::wire::Place;
 use crate::execution::state_machine::Context;
 use crate::quorum::FaultModel;
@@ -82,8 +83,12 @@ impl Order {
             reply_bytes_max: 1 << 16,
             release: 0,
         };
-        self.table
-            .execute(&context, &self.epoch, self.epoch.clients(), request)
+        self.table.execute(
+            &context,
+            &self.epoch,
+            Roster::without_members(self.epoch.clients()),
+            request,
+        )
     }
 
     fn report(
@@ -263,7 +268,7 @@ fn the_minority_of_replicas_has_diverged_until_it_agrees_again() {
     order.report(2, "ledger", 7, Some("x"));
     order
         .table
-        .drop_revoked(|client| client != ClientId([1; 16]));
+        .drop_revoked(|client| client != ClientId([1; 16]), None);
     assert!(!order.consumers()[0].is_diverged, "no peer is left");
 }
 

@@ -9,6 +9,7 @@
 //! `State` has only the age, and the size follows the answer.
 
 use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::Rule;
 
 use super::setting::{AdminSignature, Retention, RetentionChange, RetentionSetting};
 use crate::execution::producers::wire::Place;
@@ -40,6 +41,10 @@ pub enum RetentionRequest {
     Preview(RetentionSetting),
     /// A read of some consumers above this one. The answer is empty only if there are none.
     List { after: ConsumerId },
+    /// A commit that may move the consumer backwards. From protocol version 5 on.
+    Rewind { name: String, place: Place },
+    /// A deletion without a grace period. It also ends that of an earlier one. From version 5 on.
+    Release(ConsumerId),
 }
 
 /// The replicas of one application are neighbours in this order.
@@ -136,6 +141,9 @@ impl RetentionRequest {
         match self {
             RetentionRequest::Set { change, .. } => change.setting.retention.is_known_in(version),
             RetentionRequest::Preview(setting) => setting.retention.is_known_in(version),
+            RetentionRequest::Rewind { .. } | RetentionRequest::Release(_) => {
+                Rule::Members.holds_in(version)
+            }
             _ => true,
         }
     }

@@ -10,7 +10,7 @@
 mod charges;
 mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::charges::Charges;
 use self::window::Window;
-use crate::clients::ClientDirectory;
+use crate::execution::members::roster::Roster;
 use crate::types::{ClientId, Decree};
 
 /// Unused accounts are dropped after this many decrees.
@@ -107,7 +107,7 @@ impl UsageTable {
     }
 
     /// A client that admins add again begins without a quota, but keeps its usage.
-    pub fn drop_quotas_of_unlisted(&mut self, clients: &ClientDirectory) {
+    pub fn drop_quotas_of_unlisted(&mut self, clients: Roster<'_>) {
         self.quotas
             .retain(|client, _| clients.get(*client).is_some());
     }
@@ -118,7 +118,7 @@ impl UsageTable {
         decree: Decree,
         charges: &mut Charges,
         outside: u64,
-        clients: &ClientDirectory,
+        clients: Roster<'_>,
     ) {
         self.outside = self.outside.max(outside);
         let outside = self.outside;
@@ -136,8 +136,7 @@ impl UsageTable {
 
     /// The list remembers only the last revocations, so it also bounds the accounts without a
     /// retention.
-    fn sweep(&mut self, clients: &ClientDirectory) {
-        let revoked = || clients.revoked().map(|entry| entry.public.client_id());
+    fn sweep(&mut self, clients: Roster<'_>) {
         let mut known_revoked = None;
         self.accounts.retain(|client, account| {
             let windows = [&account.appended, &account.other];
@@ -145,7 +144,7 @@ impl UsageTable {
             is_used
                 && (clients.get(*client).is_some()
                     || known_revoked
-                        .get_or_insert_with(|| BTreeSet::from_iter(revoked()))
+                        .get_or_insert_with(|| clients.revoked())
                         .contains(client))
         });
     }

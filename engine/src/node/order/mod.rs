@@ -19,6 +19,7 @@
 pub(crate) mod backed_up;
 pub(crate) mod backup_copy;
 mod census;
+mod change_log;
 mod client_links;
 mod consumers;
 mod contents;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use twostep_crypto::{Context, Scope, Signable, Signature};
 use twostep_net::pool::Body;
 
+use super::key_mark::{self, MARK_BYTES};
 use super::malformed::{Malformed, Reader};
 use super::requests::{FIRST, Request, RequestKind, RequestReader};
 use crate::configuration::Limits;
@@ -17,8 +18,6 @@ pub const TAG_BYTES: usize = 16;
 pub const OPENS_MAX: usize = 64;
 
 pub(super) const BUNDLE_HEADER: usize = 4 + 1 + 2;
-/// What a least time adds to the header of the content.
-pub(super) const DATE_BYTES: usize = 2 + TIME_BYTES;
 pub(super) const TIME_BYTES: usize = 8;
 pub(super) const BODY_HEADER: usize = TIME_BYTES + 4;
 
@@ -138,6 +137,33 @@ impl<'a> BundleView<'a> {
         self.content
     }
 
+    /// The bundle as nodes see it from protocol version 5 on. With a mark, `client` is the id of the
+    /// keys, and the mark is not among the requests.
+    #[inline]
+    pub(crate) fn by_keys(self) -> BundleView<'a> {
+        match key_mark::read(self.requests) {
+            Some(keys) if !self.has_lost_mark() && self.count > 1 && keys != self.client => {
+                BundleView {
+                    client: keys,
+                    count: self.count - 1,
+                    requests: &self.requests[MARK_BYTES..],
+                    ..self
+                }
+            }
+            _ => self,
+        }
+    }
+
+    fn named_client(&self) -> ClientId {
+        ClientId(*self.content.first_chunk().expect("the bundle was checked"))
+    }
+
+    /// Whether [`by_keys`](Self::by_keys) has removed a mark.
+    #[inline]
+    pub(crate) fn has_lost_mark(&self) -> bool {
+        self.client != self.named_client()
+    }
+
     /// Decodes one bundle and checks all of it.
     pub(super) fn read(
         reader: &mut Reader<'a>,
@@ -232,6 +258,19 @@ impl<'a> BundleView<'a> {
     }
 }
 
+/// A bundle of a batch as nodes see it from protocol version 5 on: with the id of its keys, and without
+/// their mark.
+#[inline]
+pub fn by_keys(bundle: BundleView<'_>) -> BundleView<'_> {
+    bundle.by_keys()
+}
+
+/// The client that followers report.
+#[inline]
+pub fn named_client(bundle: &BundleView<'_>) -> ClientId {
+    bundle.named_client()
+}
+
 /// A checked bundle that owns its bytes.
 #[derive(Clone, Debug)]
 pub struct Bundle {
@@ -256,8 +295,10 @@ impl Bundle {
         Bundle { bytes, ..self }
     }
 
+    /// If the bundle names new keys of its client, the view has the id of these keys.
     pub fn view(&self) -> BundleView<'_> {
-        BundleView::skim(&mut Reader::new(&self.bytes)).expect("the bundle was checked")
+        let view = BundleView::skim(&mut Reader::new(&self.bytes));
+        view.expect("the bundle was checked").by_keys()
     }
 
     pub fn digest(&self) -> Digest {

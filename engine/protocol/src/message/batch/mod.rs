@@ -7,7 +7,7 @@
 //! date      0 u16 | least time u64                                     from protocol version 2 on
 //! ```
 //!
-//! `requests.rs` has the bytes of a request.
+//! `requests.rs` has the bytes of a request, and `key_mark.rs` those that name a client's new keys.
 //!
 //! A *bundle* holds the requests that one client connection sent together, with one digest and one
 //! authenticator. It travels unchanged from the client into the body (protocol.md section 1).
@@ -18,11 +18,12 @@
 //!
 //! A [`Bundle`] or [`Batch`] is well-formed and within the limits: parsing checks that once.
 
-mod bundle;
+pub(crate) mod bundle;
+mod key_mark;
 mod malformed;
 pub(crate) mod padding;
 mod requests;
-mod writer;
+pub(crate) mod writer;
 
 use std::borrow::Borrow;
 use std::collections::VecDeque;
@@ -175,6 +176,7 @@ impl Batch {
         self.len() == 0
     }
 
+    /// Each names its client, and a mark of new keys counts as one of its requests.
     pub fn bundles(&self) -> impl Iterator<Item = BundleView<'_>> {
         let mut reader = Reader::new(&self.body[BODY_HEADER..]);
         (0..self.len()).map(move |_| BundleView::skim(&mut reader).expect("the batch was checked"))

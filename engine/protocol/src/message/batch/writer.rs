@@ -2,7 +2,8 @@
 
 use twostep_crypto::{Context, Identity, MacKey, Scope, SigningKey};
 
-use super::bundle::{BUNDLE_HEADER, BundleClaim, DATE_BYTES, OPENS_MAX, TAG_BYTES};
+use super::bundle::{BUNDLE_HEADER, BundleClaim, OPENS_MAX, TAG_BYTES};
+use super::key_mark;
 use super::requests::{FIRST, NEXT, NEXT_BYTES_MIN, REQUEST_HEADER, Request, RequestKind};
 use crate::quorum::FaultModel;
 use crate::types::{ClientId, Digest, Party, SessionId, Timestamp};
@@ -10,7 +11,11 @@ use crate::types::{ClientId, Digest, Party, SessionId, Timestamp};
 /// Encodes bundles, one after the other, in one buffer.
 #[derive(Debug)]
 pub struct BundleWriter {
+    /// The id of the keys.
     client: ClientId,
+    /// The client that has these keys. If it has another id, each bundle begins with a mark.
+    named: ClientId,
+    /// With the mark.
     count: u16,
     /// Where the count stands.
     count_at: usize,
@@ -26,6 +31,7 @@ impl BundleWriter {
     pub fn new(client: ClientId) -> BundleWriter {
         let mut writer = BundleWriter {
             client,
+            named: client,
             count: 0,
             count_at: 0,
             opens: 0,
@@ -39,23 +45,34 @@ impl BundleWriter {
     }
 
     pub fn clear(&mut self) {
-        self.count = 0;
-        self.opens = 0;
-        (self.is_dated, self.next) = (false, None);
-        self.bytes.clear();
-        self.bytes.resize(BUNDLE_HEADER, 0);
-        self.bytes.extend_from_slice(&self.client.0);
-        self.count_at = self.bytes.len();
-        self.bytes.extend_from_slice(&[0, 0]);
+        self.begin(None);
     }
 
     /// Begins a new bundle whose requests run at no earlier agreed time. Needs protocol version 2.
     pub fn begin_dated(&mut self, least_time: Timestamp) {
-        self.clear();
-        self.is_dated = true;
-        self.count_at += DATE_BYTES;
-        self.bytes.extend_from_slice(&least_time.0.to_le_bytes());
+        self.begin(Some(least_time));
+    }
+
+    fn begin(&mut self, least_time: Option<Timestamp>) {
+        self.count = self.marks();
+        self.opens = 0;
+        (self.is_dated, self.next) = (least_time.is_some(), None);
+        self.bytes.clear();
+        self.bytes.resize(BUNDLE_HEADER, 0);
+        self.bytes.extend_from_slice(&self.named.0);
+        if let Some(least_time) = least_time {
+            self.bytes.extend_from_slice(&[0, 0]);
+            self.bytes.extend_from_slice(&least_time.0.to_le_bytes());
+        }
+        self.count_at = self.bytes.len();
         self.bytes.extend_from_slice(&[0, 0]);
+        if self.count > 0 {
+            key_mark::write(self.client, &mut self.bytes);
+        }
+    }
+
+    fn marks(&self) -> u16 {
+        (self.named != self.client).into()
     }
 
     pub fn count(&self) -> usize {
@@ -76,7 +93,7 @@ impl BundleWriter {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == self.marks()
     }
 
     /// Adds a request. Returns false if the bundle is full: 65,535 requests, or [`OPENS_MAX`]
@@ -187,6 +204,12 @@ impl BundleWriter {
         self.digest = scope.digest(Context::Bundle, &self.bytes[BUNDLE_HEADER..]);
         self.digest
     }
+}
+
+/// The keys of the writer belong to this client. Clears the bundle.
+pub fn name_client(writer: &mut BundleWriter, client: ClientId) {
+    writer.named = client;
+    writer.clear();
 }
 
 /// The most bytes of a request with an operation of `len` bytes.

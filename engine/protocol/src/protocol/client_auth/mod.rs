@@ -429,9 +429,11 @@ fn judges(member: &Member) -> NodeSet {
 
 fn verify(proposal: &mut UnverifiedProposal, member: &Member) {
     let verifier = &member.verifier;
-    proposal.verify(&member.scope, |bundle, digest| {
-        verifier.check(bundle, digest).is_ok()
-    });
+    proposal.verify(
+        &member.scope,
+        |bundle| verifier.by_keys(bundle),
+        |bundle, digest| verifier.check(bundle, digest).is_ok(),
+    );
 }
 
 fn want_signature(regency: Regency, (client, bundle): BundleId, turn: &mut Turn<'_>) {

@@ -92,9 +92,16 @@ impl UnverifiedProposal {
     pub fn verify(
         &mut self,
         scope: &Scope,
+        by_keys: impl Fn(BundleView<'_>) -> BundleView<'_>,
         mut verifies: impl FnMut(&BundleView<'_>, &Digest) -> bool,
     ) {
-        for bundle in self.proposal.batch.bundles().skip(self.checked) {
+        for bundle in self
+            .proposal
+            .batch
+            .bundles()
+            .skip(self.checked)
+            .map(by_keys)
+        {
             if self.unverified.len() == UNVERIFIED_MAX {
                 return;
             }
@@ -211,7 +218,11 @@ mod tests {
     }
 
     fn verify(proposal: &mut UnverifiedProposal, bad: &[u8]) {
-        proposal.verify(&scope(), |bundle, _| !bad.contains(&bundle.client.0[0]));
+        proposal.verify(
+            &scope(),
+            |bundle| bundle,
+            |bundle, _| !bad.contains(&bundle.client.0[0]),
+        );
     }
 
     #[test]

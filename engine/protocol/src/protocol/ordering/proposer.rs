@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::configuration::Tuning;
 use crate::machine::Refusal;
-use crate::message::batch::{Authenticator, Batch, Bundle};
+use crate::message::batch::{Authenticator, Batch, Bundle, BundleView};
 use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::grants::Grants;
@@ -167,7 +167,10 @@ impl Proposer {
     ) -> Option<Decree> {
         let mut open = self.proposals().filter(|(decree, _)| *decree > above);
         open.find_map(|(decree, batch)| {
-            let own = batch.bundles().filter(|bundle| bundle.client == client);
+            let own = batch
+                .bundles()
+                .map(BundleView::by_keys)
+                .filter(|bundle| bundle.client == client);
             for request in own.flat_map(|bundle| bundle.requests()) {
                 names.remove(&(request.session, request.seq));
             }

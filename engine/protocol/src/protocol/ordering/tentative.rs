@@ -113,7 +113,7 @@ impl Ordering {
     }
 
     fn pays_off(&self, decree: Decree, batch: &Batch) -> bool {
-        let requests: usize = batch.bundles().map(|bundle| bundle.count).sum();
+        let requests: usize = batch.bundles().map(|bundle| bundle.by_keys().count).sum();
         let is_lone = batch.len() == 1 && self.own_votes().decree == decree;
         if self.is_near {
             self.adjacent.is_empty() && is_lone && (1..=CALLS_MAX).contains(&requests)
@@ -141,7 +141,9 @@ impl Ordering {
 /// The members of a batch of appends share its session and seq, and have no replies of their own.
 fn calls(batch: &Batch) -> usize {
     let mut last = None;
-    let requests = batch.bundles().flat_map(|bundle| bundle.requests());
+    let requests = batch
+        .bundles()
+        .flat_map(|bundle| bundle.by_keys().requests());
     let names = requests.map(|request| (request.session, request.seq));
     names
         .filter(|name| last.replace(*name) != Some(*name))

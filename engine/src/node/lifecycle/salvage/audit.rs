@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use rangemap::RangeSet;
 use twostep_crypto::{PublicIdentity, Signed};
+use twostep_protocol::__private::{Rule, by_keys};
 
 use super::hearing::names;
 use super::settlement::{Choices, Evidence, Pick, Settlement, Unconfirmed};
@@ -209,6 +210,8 @@ fn signatures(batch: &Batch, epoch: &Configuration) -> Signatures {
 }
 
 fn signature(bundle: &BundleView<'_>, epoch: &Configuration) -> Signatures {
+    let has_marks = Rule::Members.holds_in(epoch.version());
+    let bundle = if has_marks { by_keys(*bundle) } else { *bundle };
     let is_lean = epoch.model() == FaultModel::Lean;
     let (public, signature) = match bundle.authenticator {
         Authenticator::Identified {

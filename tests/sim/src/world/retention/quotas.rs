@@ -63,10 +63,8 @@ impl World<'_> {
             .line(|| format!("the admin sets the quota of c{place} to {bytes:?}"));
         let mut change = ClusterChange {
             number: self.next_change_number(),
-            edits: vec![Edit::SetQuota {
-                client: client.0,
-                bytes,
-            }],
+            expires: u64::MAX,
+            edits: vec![Edit::SetQuota { client, bytes }],
         };
         if self.retaining.is_agreed && self.retaining.of_version_5.chance(300) {
             let rates = [None, Some(100_000), Some(1_000_000)];
@@ -199,7 +197,7 @@ impl World<'_> {
         }
         for edit in change.edits {
             if let Edit::SetQuota { client, bytes } = edit {
-                let account = self.retaining.quotas.accounts.entry(ClientId(client));
+                let account = self.retaining.quotas.accounts.entry(client);
                 let before = std::mem::replace(&mut account.or_default().quota, bytes);
                 let is_lower = before.zip(bytes).is_some_and(|(old, new)| new < old);
                 self.reached.note_times("quota lowered", is_lower.into());

@@ -4,7 +4,8 @@ use super::super::*;
 use super::scene::{ADMINS, Learner, OTHER, WRITER, client_id, cluster_of, lapsed};
 use crate::clients::ClientEntry;
 use crate::configuration::testing::identity;
-use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal, ClusterRequest, Edit};
+use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal, ClusterRequest};
+use crate::execution::edits::Edit;
 use crate::execution::retention::setting::Retention;
 use crate::message::admin::{
     AdminReply, AdminRequest, Change, ChangeRefused, NumberedChange, SignedChange,
@@ -14,7 +15,7 @@ const NEW: u8 = 70;
 
 fn new_client_with(client: ClientId, bytes: u64) -> Vec<Edit> {
     let quota = Edit::SetQuota {
-        client: client.0,
+        client,
         bytes: Some(bytes),
     };
     let entry = ClientEntry::new(identity(NEW).public());
@@ -194,7 +195,7 @@ fn without_a_retention_the_accounts_of_forgotten_clients_go() {
     let charges = &mut crate::execution::usage::Charges::default();
     charges.add_other(ALICE, &[b""]);
     let mut table = learner.executor.stream().usage();
-    table.on_decree(Decree(1024), charges, 0, learner.executor.clients());
+    table.on_decree(Decree(1024), charges, 0, learner.executor.registry.roster());
     let left = BTreeSet::from_iter(table.usages_after(ClientId([0; 16])).map(|it| it.client));
     assert_eq!(
         left,

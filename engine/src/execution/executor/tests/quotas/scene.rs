@@ -7,7 +7,8 @@ use super::super::*;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::testing::identity;
 use crate::execution::append_batch::requests_of;
-use crate::execution::cluster_request::{ClusterAnswer, ClusterChange, ClusterRequest, Edit};
+use crate::execution::cluster_request::{ClusterAnswer, ClusterChange, ClusterRequest};
+use crate::execution::edits::Edit;
 use crate::execution::producers::wire::NamedAppend;
 use crate::execution::retention::setting::{
     AdminSignature, Retention, RetentionChange, RetentionSetting,
@@ -178,8 +179,13 @@ impl<S: StateMachine> Learner<S> {
     }
 
     pub fn signed(&self, edits: Vec<Edit>, signers: &[u8]) -> Vec<u8> {
-        let number = self.executor.clients().changes() + 1;
-        let change = ClusterChange { number, edits };
+        let number = self.executor.registry.signed_changes() + 1;
+        let expires = self.seconds + 60;
+        let change = ClusterChange {
+            number,
+            expires,
+            edits,
+        };
         let signatures = self.sign(&change, signers);
         ClusterRequest::Change { change, signatures }.to_bytes()
     }
@@ -189,7 +195,7 @@ impl<S: StateMachine> Learner<S> {
     }
 
     pub fn set_quota(&mut self, bytes: Option<u64>) {
-        let client = client_id(WRITER).0;
+        let client = client_id(WRITER);
         let request = self.signed(vec![Edit::SetQuota { client, bytes }], &ADMINS);
         assert_eq!(self.request(ADMINS[0], &request), ClusterAnswer::Done);
     }

@@ -1,0 +1,242 @@
+//! The organisations of a cluster, and what each owns: replicated state (`engine/docs/members.md`).
+
+pub(crate) mod keys;
+pub(crate) mod names;
+pub(crate) mod roster;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::keys::KeyTable;
+use crate::clients::ClientDirectory;
+use crate::configuration::Configuration;
+use crate::types::{ClientId, NodeId, Timestamp};
+
+pub const MEMBERS_MAX: usize = 64;
+/// A member alone may replace keys this often in each period.
+pub const REKEYS_MAX: u32 = 60;
+pub const REKEY_PERIOD: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Members {
+    members: BTreeMap<String, Member>,
+    /// Only listed clients have an owner.
+    owners: BTreeMap<ClientId, Owner>,
+    pub keys: KeyTable,
+    /// The list of clients counts these changes, too. The numbers of signed changes skip them.
+    pub unsigned_changes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub nodes: BTreeSet<u16>,
+    /// How many changes it has made alone.
+    pub changes: u64,
+    /// Admins have expelled it, and the epoch with its nodes or admins has yet to end.
+    pub is_leaving: bool,
+    /// The number of the present period, and the changes in it.
+    rate: (u64, u32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    pub member: String,
+    pub label: Option<String>,
+}
+
+/// What people call a client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientName {
+    pub client: ClientId,
+    /// The id of its present keys.
+    pub keys: ClientId,
+    pub owner: Option<Owner>,
+}
+
+/// A piece of the table in a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum MembersFrame {
+    UnsignedChanges(u64),
+    Member(String, Member),
+    Owner(ClientId, Owner),
+    /// The keys, their client, and whether it still has them.
+    Keys(ClientId, ClientId, bool),
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.label {
+            Some(label) => write!(f, "{}/{label}", self.member),
+            None => f.write_str(&self.member),
+        }
+    }
+}
+
+impl Member {
+    /// Counts a change that it makes alone. Returns false if it has made too many lately.
+    pub(super) fn count_change(&mut self, now: Timestamp) -> bool {
+        let period = Duration::from_nanos(now.0).as_secs() / REKEY_PERIOD.as_secs();
+        if self.rate.0 != period {
+            self.rate = (period, 0);
+        }
+        let may = self.rate.1 < REKEYS_MAX;
+        self.rate.1 += u32::from(may);
+        self.changes += u64::from(may);
+        may
+    }
+}
+
+impl Members {
+    #[cfg(test)]
+    pub const NONE: Members = Members {
+        members: BTreeMap::new(),
+        owners: BTreeMap::new(),
+        keys: KeyTable::EMPTY,
+        unsigned_changes: 0,
+    };
+
+    /// Whether the cluster has no member. Clients may have got new keys all the same.
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub fn all(&self) -> &BTreeMap<String, Member> {
+        &self.members
+    }
+
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Member> {
+        self.members.get_mut(name)
+    }
+
+    pub fn owner(&self, client: ClientId) -> Option<&Owner> {
+        self.owners.get(&client)
+    }
+
+    pub fn member_of(&self, client: ClientId) -> Option<&str> {
+        Some(&self.owner(client)?.member)
+    }
+
+    pub fn clients_of(&self, member: &str) -> Vec<ClientId> {
+        let own = self.owners.iter().filter(|(_, it)| it.member == member);
+        own.map(|(client, _)| *client).collect()
+    }
+
+    /// Whether the member has another client with this label.
+    pub(super) fn is_taken(&self, owner: &Owner, client: ClientId) -> bool {
+        let Some(label) = &owner.label else {
+            return false;
+        };
+        self.owners.iter().any(|(other, it)| {
+            let is_equal = |other: &String| other.eq_ignore_ascii_case(label);
+            *other != client && it.member == owner.member && it.label.as_ref().is_some_and(is_equal)
+        })
+    }
+
+    pub(super) fn add(&mut self, name: &str) {
+        self.members.entry(name.to_owned()).or_default();
+    }
+
+    pub(super) fn set_owner(&mut self, client: ClientId, owner: Owner) {
+        self.owners.insert(client, owner);
+    }
+
+    pub(super) fn set_node(&mut self, node: u16, member: &str) {
+        for (name, one) in &mut self.members {
+            one.nodes.remove(&node);
+            one.nodes.extend((name == member).then_some(node));
+        }
+    }
+
+    /// Revokes all its clients, too. Returns whether it had any.
+    pub(super) fn remove(&mut self, name: &str, clients: &mut ClientDirectory) -> bool {
+        self.members.remove(name);
+        let own = self.clients_of(name);
+        for client in &own {
+            clients.revoke(self.keys.keys_of(*client));
+            self.owners.remove(client);
+        }
+        !own.is_empty()
+    }
+
+    /// An epoch has begun. Returns whether that has revoked a client.
+    pub(super) fn enter(&mut self, epoch: &Configuration, clients: &mut ClientDirectory) -> bool {
+        let leaving = self.members.iter().filter(|(_, it)| it.is_leaving);
+        let mut has_revoked = false;
+        for name in Vec::from_iter(leaving.map(|(name, _)| name.clone())) {
+            has_revoked |= self.remove(&name, clients);
+        }
+        self.drop_plan(epoch);
+        has_revoked
+    }
+
+    /// No change of this epoch's nodes or admins waits any more.
+    pub(super) fn drop_plan(&mut self, epoch: &Configuration) {
+        for member in self.members.values_mut() {
+            member.is_leaving = false;
+            member
+                .nodes
+                .retain(|node| epoch.nodes().contains(NodeId(*node)));
+        }
+    }
+
+    /// A restored cluster has other nodes.
+    pub(super) fn drop_nodes(&mut self) {
+        for member in self.members.values_mut() {
+            member.is_leaving = false;
+            member.nodes.clear();
+        }
+    }
+
+    /// Forgets what the list of clients no longer has.
+    pub(super) fn follow(&mut self, clients: &ClientDirectory) {
+        if !self.keys.is_empty() {
+            let revoked = clients.revoked().map(|entry| entry.public.client_id());
+            let listed = clients.iter().map(|(keys, _)| keys);
+            self.keys.retain(&revoked.chain(listed).collect());
+        }
+        let keys = &self.keys;
+        self.owners
+            .retain(|client, _| clients.get(keys.keys_of(*client)).is_some());
+    }
+
+    /// The first `count` clients above this one that have an owner or new keys, ascending.
+    pub fn names_after(&self, after: ClientId, count: usize) -> Vec<ClientName> {
+        let owned = self.owners.range(after..).map(|(client, _)| *client);
+        let owned = owned.filter(|client| *client != after).take(count);
+        let all = BTreeSet::from_iter(owned.chain(self.keys.clients_after(after).take(count)));
+        let name = |client| ClientName {
+            client,
+            keys: self.keys.keys_of(client),
+            owner: self.owner(client).cloned(),
+        };
+        all.into_iter().take(count).map(name).collect()
+    }
+
+    /// Empty in a cluster that has never had a member or new keys.
+    pub(crate) fn image(&self) -> impl Iterator<Item = MembersFrame> {
+        let count = (self.unsigned_changes > 0).then_some(self.unsigned_changes);
+        let members = self.members.iter();
+        let members = members.map(|(name, it)| MembersFrame::Member(name.clone(), it.clone()));
+        let owners = self.owners.iter();
+        let owners = owners.map(|(client, it)| MembersFrame::Owner(*client, it.clone()));
+        let keys = self.keys.rows();
+        let keys =
+            keys.map(|(keys, client, are_present)| MembersFrame::Keys(keys, client, are_present));
+        let count = count.map(MembersFrame::UnsignedChanges).into_iter();
+        count.chain(members).chain(owners).chain(keys)
+    }
+
+    pub(crate) fn feed(&mut self, frame: MembersFrame) {
+        match frame {
+            MembersFrame::UnsignedChanges(count) => self.unsigned_changes = count,
+            MembersFrame::Member(name, member) => drop(self.members.insert(name, member)),
+            MembersFrame::Owner(client, owner) => self.set_owner(client, owner),
+            MembersFrame::Keys(keys, client, are_present) => {
+                self.keys.insert(keys, client, are_present);
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Says what a change gives, takes and deletes, before an admin signs it.
+
+use anyhow::{Context, Result, ensure};
+use twostep_crypto::ClientId;
+use twostep_engine::__private::members::{GRACE_PERIOD, NAME_RULE, is_valid_name};
+use twostep_engine::__private::quotas::Edit;
+use twostep_engine::__private::retention::Retention;
+use twostep_engine::clients::ClientEntry;
+use twostep_engine::message::admin::Change;
+use twostep_engine::node::ClusterFile;
+
+use super::ownership::Ownership;
+use super::quota::Quota;
+use super::repair_rate::{self, RepairRate};
+use super::{control, epochs};
+
+pub fn show_change(file: &ClusterFile, change: &Change, ownership: &Ownership) -> Result<()> {
+    match change {
+        Change::SetClient(entry) => show_rights(entry, true, ownership),
+        Change::SetClientWithoutOrder(entry) => show_rights(entry, false, ownership),
+        Change::RevokeClient(client) => {
+            print_notice!(
+                "  client {} may use the cluster no more",
+                ownership.in_words(*client)
+            );
+            show_losses(ownership);
+        }
+        Change::Withdraw => {
+            print_notice!("  the change of the nodes that is under way is taken back");
+        }
+        Change::NextEpoch(bytes) => {
+            control::warn(&epochs::show_next(file, bytes, ownership)?, ownership);
+        }
+    }
+    Ok(())
+}
+
+pub fn show_edits(file: &ClusterFile, edits: &[Edit], before: &Ownership) -> Result<()> {
+    edits.iter().try_for_each(check_texts)?;
+    let after = before.after(edits);
+    let mut next = None;
+    for edit in edits {
+        match edit {
+            Edit::SetClient(rights) => {
+                let entry = rights
+                    .entry()
+                    .context("the change has malformed rights; do not sign it")?;
+                show_rights(&entry, !rights.no_order, &after);
+            }
+            Edit::SetQuota { client, bytes } => {
+                let client = after.in_words(*client);
+                match Quota(*bytes) {
+                    Quota(None) => print_notice!("  client {client} has no quota"),
+                    quota => {
+                        print_notice!("  client {client} may append {quota} within the retention");
+                    }
+                }
+            }
+            Edit::SetRepairRate { bytes_per_s } => {
+                print_notice!("  {} = {}", repair_rate::KEY, RepairRate(*bytes_per_s));
+            }
+            Edit::AddMember { name } => print_notice!("  {name} is a member"),
+            Edit::AssignClient { client, owner } => {
+                let is_admin = next
+                    .as_ref()
+                    .unwrap_or(&*file.configuration)
+                    .admins()
+                    .get(*client)
+                    .is_some();
+                let role = if is_admin { "admin" } else { "client" };
+                let power = if is_admin {
+                    ""
+                } else {
+                    ", whose admin alone can replace its keys"
+                };
+                print_notice!(
+                    "  {role} {} belongs to {owner}{power}",
+                    before.in_words(*client)
+                );
+            }
+            Edit::AssignNode { node, member } => print_notice!("  node {node} belongs to {member}"),
+            Edit::NextEpoch { successor } => {
+                next = Some(epochs::show_next(file, successor.as_bytes(), &after)?);
+            }
+            Edit::Expel { member } => show_expulsion(member, before),
+            Edit::Rekey { client, new } => {
+                let keys = new
+                    .public()
+                    .context("the change has malformed keys; do not sign it")?;
+                show_rekey(*client, &keys.to_string(), before);
+            }
+            Edit::Release { client, consumer } => {
+                let which = consumer.as_ref().map_or("all consumers".to_owned(), |it| {
+                    format!("the consumer {it:?}")
+                });
+                print_notice!(
+                    "  this deletes {which} of client {}. Operations beyond the retention that no other consumer needs are deleted at once, for good",
+                    before.in_words(*client)
+                );
+            }
+        }
+    }
+    let shifts_control =
+        |edit: &Edit| matches!(edit, Edit::AssignClient { .. } | Edit::AssignNode { .. });
+    if next.is_some() || edits.iter().any(shifts_control) {
+        control::warn(next.as_ref().unwrap_or(&*file.configuration), &after);
+    }
+    Ok(())
+}
+
+/// Another admin wrote them. Hidden characters in one could change what this admin seems to sign.
+fn check_texts(edit: &Edit) -> Result<()> {
+    let texts = match edit {
+        Edit::AddMember { name: member }
+        | Edit::AssignNode { member, .. }
+        | Edit::Expel { member } => [Some(member), None],
+        Edit::AssignClient { owner, .. } => [Some(&owner.member), owner.label.as_ref()],
+        _ => [None, None],
+    };
+    for text in texts.into_iter().flatten() {
+        ensure!(
+            is_valid_name(text),
+            "{NAME_RULE}, found \"{}\"; do not sign this change",
+            text.escape_default()
+        );
+    }
+    Ok(())
+}
+
+fn show_rights(entry: &ClientEntry, reads_order: bool, ownership: &Ownership) {
+    let (keys, client) = (entry.public, ownership.in_words(entry.public.client_id()));
+    print_notice!("  client {client} with the keys {keys} may use the cluster");
+    if entry.trusted {
+        print_notice!("  the nodes trust it: if it lies, it can stop the order");
+    }
+    if entry.read_only {
+        print_notice!("  it may only read");
+    }
+    if !reads_order {
+        print_notice!("  it may not read the order");
+    }
+    if let Some(sessions) = entry.sessions_max {
+        print_notice!("  it may have {sessions} sessions");
+    }
+}
+
+pub fn show_rekey(client: ClientId, keys: &str, ownership: &Ownership) {
+    print_notice!(
+        "  client {} gets the keys {keys}\n  their holder can act in its name, with its producers, consumers and quota. Its present keys can do nothing any more",
+        ownership.in_words(client)
+    );
+}
+
+fn show_expulsion(member: &str, ownership: &Ownership) {
+    print_notice!("  {member} is expelled, and all its clients are revoked");
+    for client in ownership.clients_of(member) {
+        print_notice!("    client {}", ownership.in_words(client));
+    }
+    show_losses(ownership);
+}
+
+fn show_losses(ownership: &Ownership) {
+    let backlog = match ownership.members.is_empty() {
+        true => "What only its consumers hold beyond the retention is deleted, too".to_owned(),
+        false => format!(
+            "The backlog of its consumers stays for {}",
+            grace_in_words()
+        ),
+    };
+    print_notice!(
+        "  this deletes its producers, consumers and quota, but not what it has appended. {backlog}"
+    );
+}
+
+pub fn grace_in_words() -> String {
+    Retention::Seconds(GRACE_PERIOD.as_secs()).in_words()
+}

@@ -1,0 +1,124 @@
+//! `twostep cluster show`: the nodes, the settings, who owns what, and who can change it.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use twostep_crypto::PublicIdentity;
+use twostep_engine::__private::Rule;
+use twostep_engine::__private::consumers::{read_state, setting_in_words};
+use twostep_engine::__private::retention::RetentionRequest;
+use twostep_engine::client::SessionPool;
+use twostep_engine::node::{ClusterFile, roles_in_words};
+
+use super::ownership::Ownership;
+use super::repair_rate::{self, RepairRate};
+use super::survey::Survey;
+use super::waiting::Waiting;
+use super::{control, epochs};
+use crate::connection::Connection;
+use crate::fingerprint::fingerprint;
+
+pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> Result<ExitCode> {
+    let client = pool.client();
+    let session = client.session().await?;
+    let folder = connection.folder()?;
+    let transport = folder.cluster.carrier.transport;
+    let fingerprint = fingerprint(&ClusterFile::load(&folder.cluster.path)?);
+    let survey = Survey::take(client.cluster(), transport);
+    let waiting = Waiting::ask(&session).await;
+    let repair_rate = match Rule::ClusterRequests.holds_in(client.configuration().version()) {
+        true => RepairRate::ask(&session).await?,
+        false => RepairRate(None),
+    };
+    let ownership = Ownership::ask(client, &session).await?;
+    // The pool may open a session of its own, and the client may be limited to one.
+    drop(session);
+    let retention = match Rule::AgreedRetention.holds_in(client.configuration().version()) {
+        true => read_state(pool, &RetentionRequest::Show).await?.setting,
+        false => None,
+    };
+    let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
+    if as_json {
+        let mut shown = to_json(&survey, &ownership, waiting?.is_some());
+        shown["retention"] = retention.map(|it| it.retention.to_string()).into();
+        shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
+        shown[repair_rate::KEY] = repair_rate.0.into();
+        shown["fingerprint"] = fingerprint.to_string().into();
+        print_line!("{shown}");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let shown = epochs::show_with_owners(cluster, Some(cluster.leader), &ownership);
+    if let Some(setting) = retention {
+        print_line!("  retention = {}", setting_in_words(setting));
+    }
+    if repair_rate.0.is_some() {
+        print_line!("  {} = {repair_rate}", repair_rate::KEY);
+    }
+    print_line!("cluster {}", now.shared_scope().cluster());
+    print_line!("anchor {}", now.cluster());
+    for node in now
+        .nodes()
+        .iter()
+        .filter(|node| !survey.has_answered(*node))
+    {
+        print_line!("node {node} does not answer");
+    }
+    if let Some(waiting) = waiting? {
+        print_line!("a change of the nodes is under way");
+        for line in waiting.obstacles(cluster, transport) {
+            print_line!("{line}");
+        }
+    }
+    print_line!("fingerprint {fingerprint}");
+    for (name, member) in &ownership.members {
+        let leaves = if member.is_leaving {
+            ", and is being expelled"
+        } else {
+            ""
+        };
+        let (nodes, clients) = (member.nodes.len(), ownership.clients_of(name).len());
+        print_line!(
+            "member {name} has {nodes} of the nodes and {clients} of the clients and admins{leaves}"
+        );
+    }
+    let own = Some(folder.identity.public().client_id());
+    for line in [
+        control::who_controls(now, &ownership, own),
+        control::warnings(now, &ownership),
+    ]
+    .concat()
+    {
+        print_line!("{line}");
+    }
+    if let Some(setting) = retention {
+        print_line!(
+            "Operations stay readable: {}.",
+            setting.retention.in_words()
+        );
+    }
+    Ok(shown)
+}
+
+fn to_json(survey: &Survey, ownership: &Ownership, change_waits: bool) -> Value {
+    let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
+    let nodes = cluster.nodes.iter().filter_map(|(node, address)| {
+        let roles = roles_in_words(now.member(*node).filter(|_| now.nodes().contains(*node))?.roles);
+        Some(json!({
+            "node": node.0, "address": address.to_string(), "roles": roles, "answers": survey.has_answered(*node),
+            "member": ownership.member_of_node(*node),
+        }))
+    });
+    let admins = now
+        .admins()
+        .identities
+        .iter()
+        .map(PublicIdentity::client_id);
+    let admins = admins.map(|admin| json!({"client": admin, "member": ownership.member_of(admin)}));
+    json!({
+        "cluster": now.shared_scope().cluster(), "anchor": now.cluster(), "epoch": now.epoch().0, "mode": now.model().to_string(), "f": now.f(),
+        "version": now.version(), "release": now.release(), "limits": now.limits(),
+        "leader": cluster.leader.0, "nodes": Vec::from_iter(nodes), "change_waits": change_waits,
+        "admins": Vec::from_iter(admins), "admins_needed": now.admins().needed, "members": Vec::from_iter(ownership.members.keys()),
+    })
+}
