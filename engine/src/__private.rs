@@ -427,8 +427,9 @@ pub mod streams {
 pub mod consumers {
     pub use crate::client::consumers::commit_joiner::CommitJoiner;
     pub use crate::client::consumers::pages::ConsumerPages;
-    pub use crate::client::consumers::position::consumer_json;
+    pub use crate::client::consumers::position::{consumer_json, consumer_owner};
     pub use crate::client::consumers::requests::{call, newest_operation, read_state};
+    pub use crate::client::consumers::{release, rewind};
     pub use crate::node::observe::consumers::{setting_in_words, status_lines};
     pub use crate::node::setup::order_only::fit_to_order;
 
@@ -469,7 +470,7 @@ pub mod retention {
 
 /// Members, the keys of clients and the history, for the gateway, the tools and the simulator.
 pub mod members {
-    pub use crate::client::members::{Names, read_history, read_members};
+    pub use crate::client::consumers::members::{Names, read_history, read_members};
     pub use crate::execution::edits::{NewKeys, Rights};
     pub use crate::execution::history::{Entry, Happening, Item, Named, OWN_MAX, SIGNED_MAX};
     pub use crate::execution::members::names::{NAME_RULE, is_valid_name};

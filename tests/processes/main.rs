@@ -53,6 +53,7 @@ mod order_producers;
 mod order_readers;
 mod order_service;
 mod order_streams;
+mod organisations;
 mod passive;
 mod pinning;
 mod producer_command;

@@ -5,9 +5,11 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use twostep_crypto::ClientId;
-use twostep_engine::__private::consumers::consumer_json;
+use twostep_engine::__private::consumers::{consumer_json, consumer_owner, release, rewind};
+use twostep_engine::__private::members::read_members;
 use twostep_engine::{ConsumerError, ConsumerPosition, Cursor, SessionPool};
 
+use crate::admin::grace_in_words;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 
@@ -27,7 +29,7 @@ enum ConsumersCommand {
     /// List the consumers of all clients, with their lag. This is the default command
     List,
     /// Commit a cursor for one of this client's consumers, and print it. The first commit creates
-    /// the consumer; later commits only move it forwards
+    /// the consumer; later commits only move it forwards, unless you pass --rewind
     Set {
         /// The consumer's name
         name: String,
@@ -38,15 +40,22 @@ enum ConsumersCommand {
         /// cluster compares the digests of all consumers with this name
         #[arg(long, value_name = "TEXT")]
         digest: Option<String>,
+        /// Allow a cursor before the consumer's present one, so that it reads operations again
+        #[arg(long, conflicts_with = "digest")]
+        rewind: bool,
     },
-    /// Delete a consumer. The cluster stops retaining operations for it
+    /// Delete a consumer. The cluster stops retaining operations for it; with members, only after a
+    /// grace period
     Delete {
         /// The consumer's name
         name: String,
         /// The id of the client that owns the consumer, as shown by `twostep consumers list`. Only
-        /// an admin can delete another client's consumer
+        /// an admin can delete another client's consumer, and none of another member
         #[arg(long, value_name = "CLIENT")]
         client: Option<ClientId>,
+        /// Release its backlog at once. This also ends the grace period of a deleted consumer
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -79,19 +88,37 @@ pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
                 name,
                 cursor,
                 digest,
-            }) => print_line!("{}", set(pool, name, *cursor, digest.as_deref()).await?),
-            Some(ConsumersCommand::Delete { name, client }) => delete(pool, name, *client).await?,
+                rewind: may_go_back,
+            }) => {
+                let resolved = resolve(pool, *cursor).await?;
+                let stored = match may_go_back {
+                    true => rewind(pool, name, resolved).await.map(|()| resolved)?,
+                    false => set(pool, name, (*cursor, resolved), digest.as_deref()).await?,
+                };
+                print_line!("{stored}");
+            }
+            Some(ConsumersCommand::Delete { name, client, now }) => {
+                delete(pool, name, *client, *now).await?;
+            }
         }
         Ok(ExitCode::SUCCESS)
     })
 }
 
-async fn set(pool: &SessionPool, name: &str, to: Target, digest: Option<&str>) -> Result<Cursor> {
-    let cursor = match to {
+async fn resolve(pool: &SessionPool, target: Target) -> Result<Cursor> {
+    Ok(match target {
         Target::Oldest => pool.order_ends().await?.oldest(),
         Target::Newest => pool.order_ends().await?.newest(),
         Target::After(cursor) => cursor,
-    };
+    })
+}
+
+async fn set(
+    pool: &SessionPool,
+    name: &str,
+    (to, cursor): (Target, Cursor),
+    digest: Option<&str>,
+) -> Result<Cursor> {
     match (pool.commit_consumer(name, cursor, digest).await, to, digest) {
         // A cursor of progress lies just after the newest operation.
         (Err(ConsumerError::Behind(last)), Target::Newest, None) => Ok(last),
@@ -99,14 +126,30 @@ async fn set(pool: &SessionPool, name: &str, to: Target, digest: Option<&str>) -
     }
 }
 
-async fn delete(pool: &SessionPool, name: &str, owner: Option<ClientId>) -> Result<()> {
-    if !pool.delete_consumer(name, owner).await? {
+async fn delete(
+    pool: &SessionPool,
+    name: &str,
+    owner: Option<ClientId>,
+    at_once: bool,
+) -> Result<()> {
+    let has_members = !at_once && !read_members(pool).await?.is_empty();
+    let existed = match at_once {
+        true => release(pool, name, owner).await?,
+        false => pool.delete_consumer(name, owner).await?,
+    };
+    if !existed {
         let why = format!(
             "the client has no consumer {name:?}. `twostep consumers` lists them; an admin deletes that of another client with --client"
         );
         bail!(Failure(Status::Refused, why));
     }
     print_notice!("consumer {name:?} is deleted");
+    if has_members {
+        print_notice!(
+            "Its backlog stays for {}. Setting its cursor again undoes this, and --now releases the backlog",
+            grace_in_words()
+        );
+    }
     Ok(())
 }
 
@@ -126,8 +169,9 @@ fn print_table(all: &[ConsumerPosition]) {
             (false, true) => "DIVERGED",
             (false, false) => "ok",
         };
+        let owner = consumer_owner(one).map_or_else(String::new, |it| format!("  ({it})"));
         print_line!(
-            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {}",
+            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {}{owner}",
             one.client(),
             one.cursor().to_string(),
             one.lag_decrees(),

@@ -13,7 +13,7 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout_at;
-use twostep_engine::__private::consumers::{ConsumerPages, consumer_json};
+use twostep_engine::__private::consumers::{ConsumerPages, consumer_json, release, rewind};
 use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
 
 use super::appending::{check_write, pass_on, read};
@@ -32,6 +32,8 @@ const ENDS_WITHIN_MIN: Duration = Duration::from_secs(1);
 struct Commit {
     cursor: String,
     digest: Option<String>,
+    #[serde(default)]
+    rewind: bool,
 }
 
 /// A problem, and the fields that tell a program how to continue.
@@ -106,20 +108,28 @@ async fn commit(
     body: Body,
 ) -> Result<Json<Value>, Failure> {
     let name = check_change(&mut request).await?;
+    check_no_parameters(&request.uri)?;
     let expected = |why: String| {
         Problem::bad(format!(
-            r#"expected {{"cursor": …}}, and perhaps a "digest": {why:.200}"#
+            r#"expected {{"cursor": …}}, and perhaps a "digest" or "rewind": {why:.200}"#
         ))
     };
     let body = read(body, BODY_BYTES_MAX).await?;
     let body = body.ok_or_else(|| expected(format!("the body exceeds {BODY_BYTES_MAX} bytes")))?;
-    let Commit { cursor, digest } =
-        serde_json::from_slice(&body).map_err(|why| expected(why.to_string()))?;
+    let Commit {
+        cursor,
+        digest,
+        rewind: may_go_back,
+    } = serde_json::from_slice(&body).map_err(|why| expected(why.to_string()))?;
     let place = cursor
         .parse()
         .map_err(|why| Problem::bad(format!("cursor: {why}")))?;
     let _passed_on = pass_on(&request)?;
-    let committed = order.commits.commit(&name, place, digest.as_deref()).await;
+    let committed = match (may_go_back, digest.as_deref()) {
+        (false, digest) => order.commits.commit(&name, place, digest).await,
+        (true, None) => rewind(&order.sessions, &name, place).await,
+        (true, Some(_)) => return Err(Problem::bad("a rewind takes no digest".to_owned()).into()),
+    };
     committed.map_err(|error| {
         let mut failure = Failure::from(error);
         failure.reason = failure
@@ -135,8 +145,16 @@ async fn delete(
     mut request: Parts,
 ) -> Result<Json<Value>, Failure> {
     let name = check_change(&mut request).await?;
+    let is_at_once = request.uri.query() == Some("now=1");
+    if !is_at_once {
+        check_no_parameters(&request.uri)?;
+    }
     let _passed_on = pass_on(&request)?;
-    if order.sessions.delete_consumer(&name, None).await? {
+    let existed = match is_at_once {
+        true => release(&order.sessions, &name, None).await?,
+        false => order.sessions.delete_consumer(&name, None).await?,
+    };
+    if existed {
         return Ok(Json(json!({"name": name})));
     }
     let why = "this client has no consumer of that name; GET /order/consumers lists them";
@@ -149,7 +167,6 @@ async fn delete(
 /// Returns the consumer's name.
 async fn check_change(request: &mut Parts) -> Result<String, Failure> {
     check_write(&request.headers)?;
-    check_no_parameters(&request.uri)?;
     Ok(name_in_path(request).await?.ok_or(ConsumerError::BadName)?)
 }
 

@@ -16,6 +16,7 @@ mod failure;
 mod lease;
 mod listing;
 pub(crate) mod metrics;
+mod names;
 mod newest;
 mod outlet;
 mod own_follower;

@@ -6,8 +6,9 @@ use twostep_engine::__private::order::passed;
 use twostep_engine::__private::streams::Excerpt;
 use twostep_engine::{Client, FollowError, Follower};
 
+use super::names::NameCache;
 use super::place::Place;
-use super::slice::{Fields, Slice, render};
+use super::slice::{Fields, Layout, Slice, render};
 
 pub(super) struct Piece {
     pub excerpt: Excerpt,
@@ -40,12 +41,19 @@ impl Piece {
     }
 
     /// Renders its text once for all streams, unless the piece would exceed `bytes_max`.
-    pub fn share_text(&mut self, client: &Client, fields: Fields, bytes_max: usize) {
+    pub fn share_text(
+        &mut self,
+        client: &Client,
+        names: &NameCache,
+        fields: Fields,
+        bytes_max: usize,
+    ) {
         let mut bytes = self.bytes;
-        let slices = render(client, self.excerpt.entries(), fields, 0).map(|slice| {
-            bytes += slice.bytes();
-            (bytes <= bytes_max).then_some(slice)
-        });
+        let slices =
+            render(client, self.excerpt.entries(), Layout::of(fields, names), 0).map(|slice| {
+                bytes += slice.bytes();
+                (bytes <= bytes_max).then_some(slice)
+            });
         if let Some(text) = slices.collect() {
             (self.texts[fields as usize], self.bytes) = (Some(text), bytes);
         }
@@ -55,6 +63,7 @@ impl Piece {
     pub fn slices<'a>(
         &'a self,
         client: &'a Client,
+        names: &NameCache,
         fields: Fields,
         (place, begun_bytes): (Place, usize),
     ) -> Box<dyn Iterator<Item = Cow<'a, Slice>> + Send + 'a> {
@@ -65,6 +74,6 @@ impl Piece {
         }
         let entries = self.excerpt.entries();
         let unsent = entries.skip_while(move |one| Place(one.decree, one.index) <= place);
-        Box::new(render(client, unsent, fields, begun_bytes).map(Cow::Owned))
+        Box::new(render(client, unsent, Layout::of(fields, names), begun_bytes).map(Cow::Owned))
     }
 }

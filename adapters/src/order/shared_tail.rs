@@ -12,6 +12,7 @@ use twostep_engine::__private::order::{held_bytes, passed, set_window};
 use twostep_engine::client::SessionPool;
 use twostep_engine::{Client, Decree, FollowError, StreamStart};
 
+use super::names::NameCache;
 use super::newest::Newest;
 use super::piece::Piece;
 use super::place::Place;
@@ -24,6 +25,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct SharedTail {
     sessions: Arc<SessionPool>,
+    pub names: NameCache,
     newest: Newest,
     pieces: watch::Sender<Pieces>,
 }
@@ -127,6 +129,7 @@ impl SharedTail {
             ..Pieces::default()
         });
         SharedTail {
+            names: NameCache::new(Arc::clone(&sessions)),
             sessions,
             newest,
             pieces,
@@ -141,6 +144,7 @@ impl SharedTail {
         {
             tokio::spawn(run(
                 Arc::clone(&self.sessions),
+                self.names.clone(),
                 self.newest.clone(),
                 self.pieces.clone(),
             ));
@@ -163,12 +167,17 @@ impl SharedTail {
     }
 }
 
-async fn run(sessions: Arc<SessionPool>, newest: Newest, pieces: watch::Sender<Pieces>) {
+async fn run(
+    sessions: Arc<SessionPool>,
+    names: NameCache,
+    newest: Newest,
+    pieces: watch::Sender<Pieces>,
+) {
     let mut is_followed = true;
     while is_followed {
         let followed = async {
             // Each stream then finds the error by itself, if it concerns its place.
-            let _ = follow(sessions.client(), &newest, &pieces).await;
+            let _ = follow(sessions.client(), &names, &newest, &pieces).await;
             pieces.send_modify(|it| it.begin(None));
             tokio::time::sleep(AGAIN_AFTER).await;
         };
@@ -183,6 +192,7 @@ async fn run(sessions: Arc<SessionPool>, newest: Newest, pieces: watch::Sender<P
 
 async fn follow(
     client: &Client,
+    names: &NameCache,
     newest: &Newest,
     pieces: &watch::Sender<Pieces>,
 ) -> Result<(), FollowError> {
@@ -195,7 +205,7 @@ async fn follow(
         let mut piece = Piece::read(&mut follower).await?;
         for fields in [Fields::Plain, Fields::Details] {
             if pieces.borrow().is_demanded(fields) {
-                piece.share_text(client, fields, bytes_max / 2);
+                piece.share_text(client, names, fields, bytes_max / 2);
             }
         }
         // This does not wait for the nodes. A later round gets their answer.

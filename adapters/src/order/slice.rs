@@ -3,12 +3,15 @@
 use std::io::{self, Write};
 use std::iter::Peekable;
 use std::ops::Range;
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use twostep_engine::__private::members::Names;
 use twostep_engine::__private::streams::Entry;
 use twostep_engine::Client;
 
+use super::names::NameCache;
 use super::place::Place;
 
 /// A slice with several lines has about this many bytes at most.
@@ -20,8 +23,24 @@ const LINE_END: &[u8] = b"\"}\n";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fields {
     Plain,
-    /// Also the ends of batches and decrees, and the producer.
+    /// Also the ends of batches and decrees, the client's member and label, and the producer.
     Details,
+}
+
+/// What a line shows beyond its operation.
+#[derive(Clone)]
+pub(super) enum Layout {
+    Plain,
+    Details(Arc<Names>),
+}
+
+impl Layout {
+    pub fn of(fields: Fields, names: &NameCache) -> Layout {
+        match fields {
+            Fields::Plain => Layout::Plain,
+            Fields::Details => Layout::Details(names.get()),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -41,13 +60,13 @@ pub(super) struct Slice {
 pub(super) fn render<'a>(
     client: &Client,
     entries: impl Iterator<Item = Entry<'a>>,
-    fields: Fields,
+    layout: Layout,
     mut begun_bytes: usize,
 ) -> impl Iterator<Item = Slice> {
     let mut entries = entries.peekable();
     std::iter::from_fn(move || {
         entries.peek()?;
-        let slice = Slice::take(client, &mut entries, fields, begun_bytes);
+        let slice = Slice::take(client, &mut entries, &layout, begun_bytes);
         begun_bytes = slice.ends_within;
         Some(slice)
     })
@@ -57,7 +76,7 @@ impl Slice {
     fn take<'a>(
         client: &Client,
         entries: &mut Peekable<impl Iterator<Item = Entry<'a>>>,
-        fields: Fields,
+        layout: &Layout,
         begins_within: usize,
     ) -> Slice {
         let (mut text, mut lines, mut ends_within) = (Vec::with_capacity(256), Vec::new(), 0);
@@ -67,7 +86,7 @@ impl Slice {
             .filter(|one| one.operation.len() / 3 * 4 < room)
         {
             if begins_within == 0 {
-                write_head(client, &one, fields, &mut text).expect("memory takes any line");
+                write_head(client, &one, layout, &mut text).expect("memory takes any line");
             }
             let end = one.operation.len().min(begins_within + PART_BYTES);
             write_base64(&one.operation[begins_within..end], &mut text);
@@ -153,11 +172,11 @@ impl Slice {
     }
 }
 
-/// Only the name of a producer can have a character that JSON escapes.
+/// Only names can have a character that JSON escapes.
 fn write_head(
     client: &Client,
     one: &Entry<'_>,
-    fields: Fields,
+    layout: &Layout,
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
     let (decree, index, time) = (one.decree.0, one.index, one.time.0);
@@ -167,9 +186,17 @@ fn write_head(
         out,
         r#"{{"cursor":"{cursor}","decree":{decree},"index":{index},"client":"{sender:032x}","time_ns":{time}"#
     )?;
-    if fields == Fields::Details {
+    if let Layout::Details(names) = layout {
         let (batch, decree) = (one.ends_batch, one.ends_decree);
         write!(out, r#","ends_batch":{batch},"ends_decree":{decree}"#)?;
+        if let Some(owner) = names.owner(one.client) {
+            out.write_all(br#","member":"#)?;
+            serde_json::to_writer(&mut *out, &owner.member)?;
+            if let Some(label) = &owner.label {
+                out.write_all(br#","label":"#)?;
+                serde_json::to_writer(&mut *out, label)?;
+            }
+        }
         if let Some((name, sequence)) = one.producer {
             out.write_all(br#","producer":"#)?;
             serde_json::to_writer(&mut *out, name)?;

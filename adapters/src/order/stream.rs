@@ -20,7 +20,7 @@ use super::place::Place;
 use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::shared::Order;
-use super::slice::Slice;
+use super::slice::{Fields, Slice};
 use super::source::Source;
 use super::start::Start;
 use super::wish::{Bound, Format, Wish};
@@ -73,7 +73,10 @@ impl<'a> Stream<'a> {
         outlet: &'a Outlet,
     ) -> Result<Stream<'a>, Problem> {
         let (client, tail) = (order.sessions.client(), order.tail.subscribe(wish.fields));
-        // This may wait for a quorum, so it comes before the stream holds any memory.
+        // These may wait for a quorum, so they come before the stream holds any memory.
+        if wish.fields == Fields::Details {
+            order.tail.names.renew().await;
+        }
         let last = match wish.until {
             Some(Bound::At(StreamStart::Newest)) => Some(newest_decree(client).await?),
             _ => None,
@@ -179,7 +182,12 @@ impl<'a> Stream<'a> {
         let out = &mut self.out;
         let end = out.until.map_or(piece.end, |until| until.min(piece.end));
         let client = out.order.sessions.client();
-        let mut slices = piece.slices(client, out.wish.fields, (out.place, out.begun_bytes));
+        let mut slices = piece.slices(
+            client,
+            &out.order.tail.names,
+            out.wish.fields,
+            (out.place, out.begun_bytes),
+        );
         if piece.last_operation <= Some(out.place) {
             out.place = end.max(out.place);
             // Decrees without operations keep no proxy from ending the stream.

@@ -46,7 +46,6 @@ mod inbox;
 mod learners;
 mod long_wait;
 mod matching;
-pub(crate) mod members;
 mod notices;
 pub(crate) mod order_links;
 mod order_questions;

@@ -57,6 +57,7 @@ pub use self::control::who_controls;
 use self::edits_file::SignedEdits;
 use self::epochs::{Edit, NewNode};
 pub use self::epochs::{confirm, in_words};
+pub use self::explaining::grace_in_words;
 use self::how::{Force, How};
 use self::members::MembersCommand;
 use self::new::NewArgs;

@@ -17,7 +17,9 @@ pub enum ConsumerError {
     #[error("no answer from the cluster in time: this may have been executed; repeat the request")]
     Unknown,
     /// The consumer stands at this later cursor.
-    #[error("the consumer stands at {0}, and only moves forwards; to go back, delete it first")]
+    #[error(
+        "the consumer stands at {0}, and only moves forwards; to go back, ask for a rewind: `--rewind`, or `\"rewind\":true` over HTTP"
+    )]
     Behind(Cursor),
     /// A follower would get this error: the cursor is gone, beyond the end or of another cluster.
     #[error(transparent)]
@@ -37,11 +39,13 @@ pub enum ConsumerError {
     #[error("a client can commit 1,000 cursors a second; commit less often")]
     TooOften,
     /// The client lacks the right.
-    #[error("this client is revoked, may not read the order, or would have to be an admin")]
+    #[error(
+        "this client is revoked, may not read the order, or would have to be an admin of the consumer's member"
+    )]
     Forbidden,
     /// The cluster has an earlier protocol version.
     #[error(
-        "named consumers and the agreed retention need protocol version 4; switch with `twostep cluster set version=4`"
+        "named consumers and the agreed retention need protocol version 4; switch with `twostep cluster set version=4`. A rewind, or a deletion at once, needs version 5"
     )]
     Unsupported,
     /// The request did not reach the cluster in time. It is safe to try again.
@@ -50,7 +54,7 @@ pub enum ConsumerError {
 }
 
 impl ConsumerError {
-    pub(crate) fn of_call(error: impl Into<PoolError>) -> ConsumerError {
+    pub(super) fn of_call(error: impl Into<PoolError>) -> ConsumerError {
         match error.into() {
             PoolError::Unknown | PoolError::Call(CallError::ReplyGone { .. }) => {
                 ConsumerError::Unknown

@@ -6,14 +6,17 @@
 pub(crate) mod commit_joiner;
 mod commit_pacer;
 mod error;
+pub(crate) mod members;
 pub(crate) mod pages;
 pub(crate) mod position;
 pub(crate) mod requests;
 
+use twostep_protocol::__private::Rule;
+
 pub use self::error::ConsumerError;
 use self::pages::ConsumerPages;
 pub use self::position::{ConsumerPosition, OrderEnds};
-use self::requests::{call, check_version, in_time, read_state};
+use self::requests::{call, check_rule, check_version, in_time, read_state};
 use super::cursor::Cursor;
 use super::follow_error::FollowError;
 use super::follower::StreamStart;
@@ -60,10 +63,7 @@ impl SessionPool {
         in_time(self, client.check_kept(cursor)).await??;
         let request = RetentionRequest::Commit {
             name,
-            place: Place {
-                decree: cursor.decree.0,
-                index: cursor.index,
-            },
+            place: place_of(cursor),
             digest: digest.map(str::to_owned),
         };
         Ok((request, cursor))
@@ -97,6 +97,7 @@ impl SessionPool {
     }
 
     /// Deletes a consumer of this client, or as an admin one of `owner`. Returns whether it existed.
+    /// In a cluster with members, its backlog stays for a grace period.
     ///
     /// # Errors
     /// [`ConsumerError`].
@@ -108,11 +109,21 @@ impl SessionPool {
         name: &str,
         owner: Option<ClientId>,
     ) -> Result<bool, ConsumerError> {
+        self.delete_with(RetentionRequest::Delete, name, owner)
+            .await
+    }
+
+    async fn delete_with(
+        &self,
+        request: fn(ConsumerId) -> RetentionRequest,
+        name: &str,
+        owner: Option<ClientId>,
+    ) -> Result<bool, ConsumerError> {
         let id = ConsumerId {
             name: checked_name(name)?,
             client: owner.unwrap_or(self.client().id).0,
         };
-        match call(self, &RetentionRequest::Delete(id)).await? {
+        match call(self, &request(id)).await? {
             RetentionAnswer::Deleted { existed } => Ok(existed),
             RetentionAnswer::Refused(_) => Err(ConsumerError::Forbidden),
             _ => Err(ConsumerError::Unknown),
@@ -169,6 +180,35 @@ impl SessionPool {
         let mut last = Cursor::END;
         follower.read().await?[0].operations(|index, _, _| last = index);
         Ok(last)
+    }
+}
+
+/// Moves a consumer of this client to a cursor, also backwards.
+pub async fn rewind(pool: &SessionPool, name: &str, cursor: Cursor) -> Result<(), ConsumerError> {
+    check_rule(pool, Rule::Members).await?;
+    let (_, cursor) = pool.commit_request(name, cursor, None).await?;
+    let request = RetentionRequest::Rewind {
+        name: name.to_owned(),
+        place: place_of(cursor),
+    };
+    pool.commit_outcome(cursor, &call(pool, &request).await?)
+}
+
+/// Deletes a consumer without a grace period, or ends that of a deleted one. Returns whether there was either.
+pub async fn release(
+    pool: &SessionPool,
+    name: &str,
+    owner: Option<ClientId>,
+) -> Result<bool, ConsumerError> {
+    check_rule(pool, Rule::Members).await?;
+    pool.delete_with(RetentionRequest::Release, name, owner)
+        .await
+}
+
+fn place_of(cursor: Cursor) -> Place {
+    Place {
+        decree: cursor.decree.0,
+        index: cursor.index,
     }
 }
 

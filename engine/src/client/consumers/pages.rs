@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use twostep_protocol::__private::Rule;
 
 use super::error::ConsumerError;
+use super::members::Names;
 use super::position::ConsumerPosition;
 use super::requests::{check_version, in_time, read};
 use crate::client::cursor::Cursor;
@@ -13,7 +14,7 @@ use crate::client::follow_error::FollowError;
 use crate::client::pool::SessionPool;
 use crate::execution::producers::wire::Place;
 use crate::execution::retention::wire::{ConsumerId, RetentionAnswer, RetentionRequest};
-use crate::types::Decree;
+use crate::types::{ClientId, Decree};
 
 /// The pool's timeout applies to each page, because a full list needs 512 round trips.
 #[derive(Debug)]
@@ -23,6 +24,7 @@ pub struct ConsumerPages<'a> {
     /// For places in that decree: whether a follower can continue from there.
     is_kept: BTreeMap<u32, bool>,
     after: ConsumerId,
+    names: Names,
 }
 
 impl<'a> ConsumerPages<'a> {
@@ -35,6 +37,7 @@ impl<'a> ConsumerPages<'a> {
             first_kept: in_time(pool, first_kept_place(pool.client())).await??,
             is_kept: BTreeMap::new(),
             after: ConsumerId::default(),
+            names: in_time(pool, Names::read(pool)).await??,
         })
     }
 
@@ -53,7 +56,8 @@ impl<'a> ConsumerPages<'a> {
         let mut positions = Vec::new();
         for mut state in page {
             state.is_overrun = state.is_overrun || self.is_lost(state.place).await?;
-            positions.push(ConsumerPosition::new(self.pool.client(), state));
+            let owner = self.names.owner(ClientId(state.id.client)).cloned();
+            positions.push(ConsumerPosition::new(self.pool.client(), state, owner));
         }
         self.after = last;
         Ok(Some(positions))

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::cursor::Cursor;
 use crate::client::facade::Client;
+use crate::execution::members::Owner;
 use crate::execution::producers::wire::Place;
 use crate::execution::retention::wire::ConsumerState;
 use crate::platform::wall_clock;
@@ -18,10 +19,15 @@ pub struct ConsumerPosition {
     cursor: Cursor,
     digest_cursor: Option<Cursor>,
     lag: Duration,
+    owner: Option<Owner>,
 }
 
 impl ConsumerPosition {
-    pub(super) fn new(client: &Client, state: ConsumerState) -> ConsumerPosition {
+    pub(super) fn new(
+        client: &Client,
+        state: ConsumerState,
+        owner: Option<Owner>,
+    ) -> ConsumerPosition {
         let cursor = |place: Place| client.cursor(Decree(place.decree), place.index);
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
         let since = state.waiting_since.map(Duration::from_nanos);
@@ -30,6 +36,7 @@ impl ConsumerPosition {
             digest_cursor: state.report.as_ref().map(|report| cursor(report.place)),
             lag: since.map_or(Duration::ZERO, |since| now.saturating_sub(since)),
             state,
+            owner,
         }
     }
 
@@ -82,7 +89,7 @@ impl ConsumerPosition {
 /// The form that the gateway and the command share.
 pub fn consumer_json(one: &ConsumerPosition) -> Value {
     let (digest, digest_cursor) = one.digest().unzip();
-    json!({
+    let mut all = json!({
         "client": one.client().to_string(),
         "name": one.name(),
         "cursor": one.cursor().to_string(),
@@ -93,7 +100,19 @@ pub fn consumer_json(one: &ConsumerPosition) -> Value {
         "is_diverged": one.is_diverged(),
         "digest": digest,
         "digest_cursor": digest_cursor.map(|cursor| cursor.to_string()),
-    })
+    });
+    if let Some(Owner { member, label }) = &one.owner {
+        all["member"] = member.as_str().into();
+        if let Some(label) = label {
+            all["label"] = label.as_str().into();
+        }
+    }
+    all
+}
+
+/// The member of its client, if there is one.
+pub fn consumer_owner(one: &ConsumerPosition) -> Option<&Owner> {
+    one.owner.as_ref()
 }
 
 /// The two ends of the order that the cluster keeps. They are equal if it keeps no operation.

@@ -63,7 +63,7 @@ pub(super) async fn read(
 }
 
 /// A fresh read of the cluster's tables. `request` asks the same within the order.
-pub(crate) async fn ask(
+pub(super) async fn ask(
     pool: &SessionPool,
     question: Vec<u8>,
     request: &[u8],
@@ -84,7 +84,11 @@ pub(crate) async fn ask(
 }
 
 pub(super) async fn check_version(pool: &SessionPool) -> Result<(), ConsumerError> {
-    match pool.has_rule(Rule::AgreedRetention).await {
+    check_rule(pool, Rule::AgreedRetention).await
+}
+
+pub(super) async fn check_rule(pool: &SessionPool, rule: Rule) -> Result<(), ConsumerError> {
+    match pool.has_rule(rule).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(ConsumerError::Unsupported),
         Err(error) => Err(ConsumerError::of_call(error)),

@@ -195,6 +195,7 @@ impl Host {
                 .chain(links.lanes)
                 .chain(consumers.into_iter().flatten())
                 .chain(usage.into_iter().flatten())
+                .chain(self.outbox.order.owners_of_nodes().counters())
                 .collect(),
             durability: if figures.is_some() { "sync" } else { "memory" }.to_owned(),
             state: who.state.to_string(),

@@ -2,15 +2,17 @@
 //! travel among its counters.
 
 use std::cmp::Reverse;
-use std::fmt::Write;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::owners::{Owners, percent_encoded};
 use super::status::NodeStatus;
+use crate::execution::members::Members;
 use crate::execution::retention::setting::{Retention, RetentionSetting};
 use crate::execution::retention::wire::ConsumerState;
 use crate::types::ClientId;
 
-/// Clients choose the names, so a status has only this many: those in the worst state.
+/// Clients choose the names, so a status has only this many: those of each member in the worst state.
 const NAMED_MAX: usize = 20;
 const SECONDS: &str = "keeping.seconds";
 const BYTES: &str = "keeping.bytes";
@@ -27,6 +29,7 @@ pub(crate) struct ConsumersStatus {
     pub overrun: u64,
     pub diverged: u64,
     pub named: Vec<NamedConsumer>,
+    owners: Owners,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,6 +53,7 @@ impl ConsumersStatus {
     pub fn new(
         setting: Option<RetentionSetting>,
         mut all: Vec<ConsumerState>,
+        members: &Members,
         now: Duration,
     ) -> ConsumersStatus {
         let half = setting.map_or(u64::MAX, |it| (it.consumer_hold / 2).max(1));
@@ -62,7 +66,8 @@ impl ConsumersStatus {
                 one.lag_decrees,
             ))
         });
-        let named = all.iter().take(NAMED_MAX).map(|one| {
+        let shown = in_turns(&all, members);
+        let named = shown.iter().map(|one| {
             let since = one.waiting_since.map_or(now, Duration::from_nanos);
             NamedConsumer {
                 id: format!(
@@ -84,6 +89,7 @@ impl ConsumersStatus {
             overrun: all.iter().filter(|one| one.is_overrun).count() as u64,
             diverged: all.iter().filter(|one| one.is_diverged).count() as u64,
             named: named.collect(),
+            owners: Owners::of_clients(members, shown.iter().map(|one| ClientId(one.id.client))),
         }
     }
 
@@ -95,6 +101,7 @@ impl ConsumersStatus {
                 retention: Retention::of(get(SECONDS), get(BYTES)),
                 consumer_hold,
             }),
+            owners: Owners::of(status),
             ..ConsumersStatus::default()
         };
         for (name, figure) in read.figures() {
@@ -123,6 +130,7 @@ impl ConsumersStatus {
             all.extend(retention.seconds().map(|it| (SECONDS.to_owned(), it)));
             all.extend(retention.bytes().map(|it| (BYTES.to_owned(), it)));
         }
+        all.extend(self.owners.counters());
         for mut one in self.named {
             let id = std::mem::take(&mut one.id);
             all.extend(
@@ -153,7 +161,7 @@ impl ConsumersStatus {
 
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.retention_line()];
-        lines.extend(self.named.iter().map(NamedConsumer::line));
+        lines.extend(self.named.iter().map(|one| one.line(&self.owners)));
         if let more @ 1.. = self.count.saturating_sub(self.named.len() as u64) {
             lines.push(format!("and {more} more, which `twostep consumers` lists"));
         }
@@ -179,9 +187,10 @@ impl ConsumersStatus {
 }
 
 impl NamedConsumer {
-    fn line(&self) -> String {
+    fn line(&self, owners: &Owners) -> String {
+        let owner = owners.remark(self.id.rsplit('@').next().unwrap_or_default());
         format!(
-            "consumer {}: lags {} decrees and {} s, holds {} bytes{}{}",
+            "consumer {}{owner}: lags {} decrees and {} s, holds {} bytes{}{}",
             self.id,
             self.lag_decrees,
             self.lag_seconds,
@@ -206,6 +215,25 @@ impl NamedConsumer {
     }
 }
 
+/// The first of each member, then the second, and so on. So no member hides another's. Clients without
+/// a member count as one.
+fn in_turns<'a>(all: &'a [ConsumerState], members: &Members) -> Vec<&'a ConsumerState> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut ranked = Vec::from_iter(all.iter().map(|one| {
+        let count = counts
+            .entry(members.member_of(ClientId(one.id.client)))
+            .or_default();
+        *count += 1;
+        (*count, one)
+    }));
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked
+        .into_iter()
+        .take(NAMED_MAX)
+        .map(|(_, one)| one)
+        .collect()
+}
+
 /// For example `7d, consumer_hold = 4GiB`.
 pub fn setting_in_words(setting: RetentionSetting) -> String {
     let hold = match setting.consumer_hold {
@@ -220,14 +248,49 @@ pub fn status_lines(known: &[&NodeStatus]) -> Option<String> {
     Some(ConsumersStatus::median(known)?.lines().join("\n"))
 }
 
-fn percent_encoded(name: &str) -> String {
-    let mut text = String::new();
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-            text.push(byte.into());
-        } else {
-            write!(text, "%{byte:02X}").expect("a string takes all text");
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::execution::members::{MembersFrame, Owner};
+    use crate::execution::producers::wire::Place;
+    use crate::execution::retention::wire::ConsumerId;
+    use crate::node::observe::testing::sound;
+
+    #[test]
+    fn the_consumers_of_one_member_hide_none_of_another() {
+        let mut members = Members::default();
+        for (client, member) in [(1, "acme"), (2, "Müller & Co.")] {
+            let owner = Owner {
+                member: member.to_owned(),
+                label: None,
+            };
+            members.feed(MembersFrame::Owner(ClientId([client; 16]), owner));
         }
+        let consumer = |client, number: u64| ConsumerState {
+            id: ConsumerId {
+                name: number.to_string(),
+                client: [client; 16],
+            },
+            place: Place {
+                decree: 1,
+                index: 0,
+            },
+            report: None,
+            lag_decrees: number,
+            waiting_since: None,
+            held_bytes: 0,
+            is_overrun: client == 1,
+            is_diverged: false,
+        };
+        let all = (10..200)
+            .map(|number| consumer(1, number))
+            .chain([consumer(2, 5)]);
+        let mut status = sound(0, 1);
+        status
+            .counters
+            .extend(ConsumersStatus::new(None, all.collect(), &members, Duration::ZERO).counters());
+        let lines = status_lines(&[&status]).unwrap();
+        let expected = format!("consumer 5@{} (Müller & Co.): lags 5", ClientId([2; 16]));
+        assert!(lines.contains(&expected), "{lines}");
     }
-    text
 }

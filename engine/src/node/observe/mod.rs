@@ -12,6 +12,7 @@ pub(crate) mod memory;
 pub mod ops;
 pub mod orders;
 pub mod overview;
+pub(crate) mod owners;
 pub(crate) mod peer_reports;
 pub mod public_pages;
 pub mod refused_time;

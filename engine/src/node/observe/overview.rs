@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use super::appends::status_json;
 use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
+use super::owners::Owners;
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
 use super::watchdog::Work;
@@ -40,6 +41,9 @@ pub struct Row<'a> {
     pub votes: Option<u64>,
     /// From the witness.
     pub round_trip_ms: Option<f64>,
+    /// From the witness, too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -163,6 +167,9 @@ impl<'a> Row<'a> {
             round_trip_ms: peer
                 .filter(|peer| peer.up)
                 .and_then(|peer| peer.round_trip_ms),
+            member: Owners::of(witness)
+                .get(&node.to_string())
+                .map(str::to_owned),
         }
     }
 
@@ -181,8 +188,10 @@ impl<'a> Row<'a> {
         let round_trip = self
             .round_trip_ms
             .map_or("-".to_owned(), |ms| format!("{ms:.1} ms"));
+        let member = self.member.as_ref();
+        let member = member.map_or_else(String::new, |name| format!("  ({name})"));
         format!(
-            "{:>4}  {state:<8}  {leads:<5} {learned:>12}  {round_trip:>10}  {}",
+            "{:>4}  {state:<8}  {leads:<5} {learned:>12}  {round_trip:>10}  {}{member}",
             self.node, self.roles
         )
     }

@@ -3,7 +3,9 @@
 
 use std::cmp::Reverse;
 
+use super::owners::Owners;
 use super::status::NodeStatus;
+use crate::execution::members::Members;
 use crate::execution::usage::ClientUsage;
 use crate::types::ClientId;
 
@@ -29,6 +31,7 @@ pub(crate) struct UsageStatus {
     is_agreed: u64,
     /// The largest first.
     pub named: Vec<ClientUsage>,
+    owners: Owners,
 }
 
 impl UsageStatus {
@@ -40,7 +43,7 @@ impl UsageStatus {
             near_quota: count(NEAR_QUOTA_PERCENT),
             at_quota: count(100),
             is_agreed: is_agreed.into(),
-            named: Vec::new(),
+            ..UsageStatus::default()
         };
         sort_by_size(&mut all);
         if let Some(rest) = all.get_mut(LARGEST..) {
@@ -51,10 +54,18 @@ impl UsageStatus {
         status
     }
 
+    pub fn with_owners(self, members: &Members) -> UsageStatus {
+        let owners = Owners::of_clients(members, self.named.iter().map(|one| ClientId(one.client)));
+        UsageStatus { owners, ..self }
+    }
+
     /// None if the node has no sound state, or runs a release before 0.5.0.
     pub fn of(status: &NodeStatus) -> Option<UsageStatus> {
         let get = |name: &str| status.counters.get(name).copied();
-        let mut read = UsageStatus::default();
+        let mut read = UsageStatus {
+            owners: Owners::of(status),
+            ..UsageStatus::default()
+        };
         for (name, figure) in read.figures() {
             *figure = get(name)?;
         }
@@ -78,6 +89,7 @@ impl UsageStatus {
 
     pub fn counters(mut self) -> Vec<(String, u64)> {
         let mut all = Vec::from(self.figures().map(|(name, it)| (name.to_owned(), *it)));
+        all.extend(self.owners.counters());
         for one in self.named {
             let client = ClientId(one.client);
             let figures = [
@@ -111,11 +123,9 @@ impl UsageStatus {
             "usage within the retention, as far as one node has seen it since its start:".to_owned()
         }];
         for one in &self.named {
-            lines.push(format!(
-                "client {}: {}",
-                ClientId(one.client),
-                usage_in_words(one)
-            ));
+            let client = ClientId(one.client).to_string();
+            let owner = self.owners.remark(&client);
+            lines.push(format!("client {client}{owner}: {}", usage_in_words(one)));
         }
         if let more @ 1.. = self.count.saturating_sub(self.named.len() as u64) {
             lines.push(match self.is_agreed {

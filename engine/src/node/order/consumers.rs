@@ -1,11 +1,14 @@
 //! The named consumers and the usage of clients, as this learner sees them.
 
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use super::shared::KeptOrder;
+use crate::execution::members::Members;
 use crate::execution::retention::erasure::FIRST_END;
 use crate::execution::retention::wire::ConsumerId;
 use crate::node::observe::consumers::ConsumersStatus;
+use crate::node::observe::owners::Owners;
 use crate::node::observe::usage::UsageStatus;
 use crate::platform::wall_clock;
 use crate::types::ClientId;
@@ -16,7 +19,15 @@ impl KeptOrder {
         let all = Vec::from_iter(table.usages_after(ClientId([0; 16])));
         let is_agreed = table.is_replicated();
         drop(table);
-        UsageStatus::new(all, is_agreed)
+        UsageStatus::new(all, is_agreed).with_owners(&self.members())
+    }
+
+    pub fn owners_of_nodes(&self) -> Owners {
+        Owners::of_nodes(&self.members())
+    }
+
+    fn members(&self) -> Arc<Members> {
+        Arc::clone(&self.recent.members())
     }
 
     pub fn consumers(&self) -> ConsumersStatus {
@@ -38,6 +49,7 @@ impl KeptOrder {
         ConsumersStatus::new(
             setting,
             all,
+            &self.members(),
             wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default(),
         )
     }

@@ -4,6 +4,7 @@ mod admin;
 mod appends;
 mod attribution;
 mod external;
+mod members;
 mod parts;
 mod producers;
 mod quotas;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use twostep_engine::__private::consumers::consumer_json;
+use twostep_engine::__private::members;
 use twostep_engine::__private::producers::Names;
 use twostep_engine::__private::streams::{Entry, Excerpt};
 use twostep_engine::{Client, Decree, SessionPool, StreamStart};
@@ -79,13 +80,25 @@ impl Viewer {
         })
     }
 
+    /// The member and label of each client id that has them.
+    async fn owners(&self) -> Result<BTreeMap<String, String>> {
+        let (_, pool) = self.pools.first().context("no client could connect")?;
+        let names = members::Names::read(pool).await?;
+        let owned = names.owned();
+        Ok(owned
+            .map(|(client, it)| (client.to_string(), it.to_string()))
+            .collect())
+    }
+
     /// Blocks for at most [`TIMEOUT`].
     pub fn look(&self) -> Value {
         let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        let order = async { timeout(TIMEOUT, self.read_order(&mut tail)).await };
+        let read = async { anyhow::Ok((self.read_order(&mut tail).await?, self.owners().await?)) };
+        let order = async { timeout(TIMEOUT, read).await };
         let producers = join_all(self.pools.iter().map(|(id, pool)| producers(id, pool)));
         match self.runtime.block_on(join(order, producers)) {
-            (Ok(Ok(consumers)), producers) => json!({
+            (Ok(Ok((consumers, owners))), producers) => json!({
+                "owners": owners,
                 "clients": self.names,
                 "operations": tail.operations,
                 "producers": producers.concat(),

@@ -7,9 +7,7 @@ use crate::configuration::testing::identity;
 use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal, ClusterRequest};
 use crate::execution::edits::Edit;
 use crate::execution::retention::setting::Retention;
-use crate::message::admin::{
-    AdminReply, AdminRequest, Change, ChangeRefused, NumberedChange, SignedChange,
-};
+use crate::message::admin::{AdminReply, Change, ChangeRefused};
 
 const NEW: u8 = 70;
 
@@ -20,24 +18,6 @@ fn new_client_with(client: ClientId, bytes: u64) -> Vec<Edit> {
     };
     let entry = ClientEntry::new(identity(NEW).public());
     vec![Edit::set_client(&entry, true), quota]
-}
-
-fn change_as_of_old(learner: &mut Learner, change: Change) {
-    let number = learner.executor.clients().changes() + 1;
-    let numbered = NumberedChange { number, change };
-    let scope = learner.configuration.shared_scope();
-    let signatures = ADMINS
-        .map(|seed| numbered.sign(&scope, &identity(seed)))
-        .to_vec();
-    let request = AdminRequest::Change(SignedChange {
-        numbered,
-        signatures,
-    });
-    let reply = learner.call(ADMINS[0], RequestKind::Admin, &request.to_bytes());
-    assert_eq!(
-        AdminReply::parse(&reply.unwrap()),
-        Ok(AdminReply::Done { changes: number })
-    );
 }
 
 #[test]
@@ -90,10 +70,10 @@ fn other_rights_keep_a_quota_and_a_revocation_removes_it() {
     learner.set_quota(Some(150));
     learner.append(WRITER, None).unwrap();
     let add = Change::SetClient(Box::new(ClientEntry::new(identity(WRITER).public())));
-    change_as_of_old(&mut learner, add.clone());
+    learner.change_as_of_old(add.clone());
     assert_eq!(learner.room(), Some(50));
-    change_as_of_old(&mut learner, Change::RevokeClient(client_id(WRITER)));
-    change_as_of_old(&mut learner, add);
+    learner.change_as_of_old(Change::RevokeClient(client_id(WRITER)));
+    learner.change_as_of_old(add);
     assert_eq!(learner.room(), None);
     assert_eq!(learner.usage().appended_bytes, 100);
 }
@@ -191,7 +171,7 @@ fn a_restore_with_a_new_order_keeps_only_the_quotas_of_its_clients() {
 fn without_a_retention_the_accounts_of_forgotten_clients_go() {
     let mut learner = Learner::new();
     learner.append(WRITER, None).unwrap();
-    change_as_of_old(&mut learner, Change::RevokeClient(client_id(WRITER)));
+    learner.change_as_of_old(Change::RevokeClient(client_id(WRITER)));
     let charges = &mut crate::execution::usage::Charges::default();
     charges.add_other(ALICE, &[b""]);
     let mut table = learner.executor.stream().usage();

@@ -15,6 +15,7 @@ use crate::execution::retention::setting::{
 };
 use crate::execution::retention::wire::{RetentionAnswer, RetentionRequest};
 use crate::execution::usage::ClientUsage;
+use crate::message::admin::{AdminReply, AdminRequest, Change, NumberedChange, SignedChange};
 use crate::message::part::Append;
 
 /// The seeds of their identities. Both admins must sign.
@@ -43,7 +44,7 @@ pub fn cluster_of(version: u32) -> Configuration {
 pub struct Learner<S: StateMachine = KeyValue> {
     pub configuration: Configuration,
     pub executor: Executor<S>,
-    seconds: u64,
+    pub seconds: u64,
     retention_changes: u64,
 }
 
@@ -188,6 +189,25 @@ impl<S: StateMachine> Learner<S> {
         };
         let signatures = self.sign(&change, signers);
         ClusterRequest::Change { change, signatures }.to_bytes()
+    }
+
+    /// A change that earlier releases can make, too.
+    pub fn change_as_of_old(&mut self, change: Change) {
+        let number = self.executor.registry.signed_changes() + 1;
+        let numbered = NumberedChange { number, change };
+        let scope = self.configuration.shared_scope();
+        let signatures = ADMINS
+            .map(|seed| numbered.sign(&scope, &identity(seed)))
+            .to_vec();
+        let request = AdminRequest::Change(SignedChange {
+            numbered,
+            signatures,
+        });
+        let reply = self.call(ADMINS[0], RequestKind::Admin, &request.to_bytes());
+        assert_eq!(
+            AdminReply::parse(&reply.unwrap()),
+            Ok(AdminReply::Done { changes: number })
+        );
     }
 
     pub fn request(&mut self, seed: u8, request: &[u8]) -> ClusterAnswer {

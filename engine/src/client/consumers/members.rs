@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use twostep_protocol::__private::Rule;
 
-use super::consumers::ConsumerError;
-use super::consumers::requests::ask;
-use super::pool::SessionPool;
+use super::error::ConsumerError;
+use super::requests::ask;
+use crate::client::pool::SessionPool;
 use crate::execution::cluster_request::{ClusterAnswer, ClusterRequest};
 use crate::execution::history::Entry;
 use crate::execution::members::{ClientName, Member, Owner};

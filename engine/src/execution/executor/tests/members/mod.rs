@@ -1,0 +1,214 @@
+//! Members own clients, and the history says who has changed what.
+
+mod grace;
+mod keys;
+mod scene;
+
+use self::scene::{ACME, BOLT, DONE, assign, member, refused};
+use super::quotas::scene::{ADMINS, Learner, OTHER, WRITER, client_id};
+use super::*;
+use crate::clients::{Admins, ClientEntry};
+use crate::configuration::Successor;
+use crate::configuration::testing::identity;
+use crate::execution::cluster_request::ClusterRefusal;
+use crate::execution::edits::Edit;
+use crate::execution::history::OWN_MAX;
+use crate::execution::members::REKEYS_MAX;
+use crate::execution::retention::setting::Retention;
+use crate::execution::retention::wire::{ConsumerId, RetentionRequest};
+use crate::message::admin::Change;
+use crate::types::NodeId;
+
+fn expel(name: &str) -> Edit {
+    Edit::Expel {
+        member: name.to_owned(),
+    }
+}
+
+fn is_listed(learner: &Learner, seed: u8) -> bool {
+    learner
+        .executor
+        .registry
+        .roster()
+        .get(client_id(seed))
+        .is_some()
+}
+
+/// The change that expels bolt, with the epoch in which only acme has an admin.
+fn expulsion(learner: &Learner) -> Vec<Edit> {
+    let now = &learner.configuration;
+    let addresses = now.members().iter().map(|_| "host:1".to_owned()).collect();
+    let mut next = Successor::of(now, addresses, NodeId(0));
+    next.admins = Some(Admins {
+        identities: vec![identity(ACME).public()],
+        needed: 1,
+    });
+    let successor = String::from_utf8(next.to_bytes()).unwrap();
+    vec![Edit::NextEpoch { successor }, expel("bolt")]
+}
+
+#[test]
+fn names_are_visible_and_unique() {
+    let mut learner = Learner::with_members();
+    for (edit, why) in [
+        (member("ac\u{202e}me"), ClusterRefusal::BadName),
+        (member("ACME"), ClusterRefusal::NameTaken),
+        (
+            assign(ACME, "acme", Some("Gateway")),
+            ClusterRefusal::NameTaken,
+        ),
+        (assign(ACME, "acme", Some("a\nb")), ClusterRefusal::BadName),
+        (assign(OTHER, "cora", None), ClusterRefusal::UnknownMember),
+        (assign(99, "acme", None), ClusterRefusal::UnknownClient),
+    ] {
+        assert_eq!(learner.change(vec![member("dune"), edit]), refused(why));
+    }
+    assert_eq!(learner.executor.registry.members().all().len(), 2);
+    assert_eq!(learner.history().len(), 1);
+}
+
+#[test]
+fn a_signed_change_expires() {
+    let mut learner = Learner::new();
+    let request = learner.signed(vec![member("acme")], &ADMINS);
+    learner.seconds += 61;
+    assert_eq!(
+        learner.request(ACME, &request),
+        refused(ClusterRefusal::Expired)
+    );
+}
+
+#[test]
+fn a_member_cannot_void_its_expulsion() {
+    let mut learner = Learner::with_members();
+    assert_eq!(
+        learner.change(vec![expel("bolt")]),
+        refused(ClusterRefusal::StillServes)
+    );
+    let request = learner.signed(expulsion(&learner), &ADMINS);
+    assert_eq!(learner.rekey(BOLT, OTHER, 70), DONE);
+    assert_eq!(learner.request(ACME, &request), DONE);
+    assert!(!is_listed(&learner, OTHER) && is_listed(&learner, BOLT));
+    assert_eq!(
+        learner.rekey(BOLT, OTHER, 71),
+        refused(ClusterRefusal::NotOwner)
+    );
+
+    let next = learner.executor.registry.planned_epoch().unwrap();
+    learner.executor.enter(&next, None);
+    assert!(!is_listed(&learner, BOLT));
+    assert!(
+        learner
+            .executor
+            .stream()
+            .members()
+            .all()
+            .keys()
+            .eq(["acme"])
+    );
+    let last = learner.history().pop().unwrap();
+    assert!(
+        last.contains("(bolt) leaves, signatures = 1; bolt is expelled"),
+        "{last}"
+    );
+}
+
+#[test]
+fn a_withdrawn_expulsion_leaves_the_member_its_admin() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.change(expulsion(&learner)), DONE);
+    learner.change_as_of_old(Change::Withdraw);
+    assert!(!learner.executor.registry.members().all()["bolt"].is_leaving);
+    assert!(is_listed(&learner, BOLT) && !is_listed(&learner, OTHER));
+}
+
+#[test]
+fn a_signed_change_follows_a_client_to_its_new_keys() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.rekey(BOLT, OTHER, 70), DONE);
+    assert_eq!(learner.rekey(BOLT, OTHER, 71), DONE);
+    for old in [OTHER, 70] {
+        let entry = ClientEntry {
+            read_only: true,
+            ..ClientEntry::new(identity(old).public())
+        };
+        learner.change_as_of_old(Change::SetClient(Box::new(entry)));
+        assert!(learner.executor.clients().get(client_id(old)).is_none());
+        assert!(learner.executor.clients().is_read_only(client_id(71)));
+    }
+    learner.change_as_of_old(Change::RevokeClient(client_id(70)));
+    assert!(!is_listed(&learner, OTHER));
+}
+
+#[test]
+fn a_member_alone_has_a_rate_and_its_own_room_in_the_history() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.rekey(ACME, WRITER, 69), DONE);
+    for keys in (70..).take(REKEYS_MAX as usize) {
+        assert_eq!(learner.rekey(BOLT, OTHER, keys), DONE);
+    }
+    assert_eq!(
+        learner.rekey(BOLT, OTHER, 200),
+        refused(ClusterRefusal::TooOften)
+    );
+    assert_eq!(learner.rekey(ACME, WRITER, 201), DONE);
+    learner.seconds += 60;
+    assert_eq!(learner.rekey(BOLT, OTHER, 200), DONE);
+
+    let last = Arc::clone(learner.executor.stream().history().after(0).last().unwrap());
+    for _ in 0..2 * OWN_MAX {
+        let members = learner.executor.registry.members();
+        learner
+            .executor
+            .stream()
+            .history()
+            .push((*last).clone(), members);
+    }
+    let history = learner.history();
+    assert_eq!(history.len(), 3 + OWN_MAX);
+    assert!(history[..3].iter().all(|entry| entry.contains("(acme)")));
+}
+
+#[test]
+fn the_history_names_the_signers_of_each_kind_of_change() {
+    let mut learner = Learner::with_members();
+    learner.set_retention(Retention::Seconds(360));
+    learner.change_as_of_old(Change::RevokeClient(client_id(OTHER)));
+    let history = learner.history();
+    let is_signed = |entry: &String| {
+        ["signed by", "(acme)", "(bolt)"]
+            .iter()
+            .all(|it| entry.contains(it))
+    };
+    assert!(history.iter().all(is_signed), "{history:?}");
+    assert!(history[1].contains("the retention is 6 minutes"));
+    assert!(history[2].ends_with(&format!("client {} (bolt) is revoked", client_id(OTHER))));
+}
+
+#[test]
+fn snapshots_and_restores_keep_members_keys_and_history() {
+    let mut learner = Learner::with_members();
+    learner.commit(OTHER, "billing", 1);
+    let id = ConsumerId {
+        name: "billing".to_owned(),
+        client: client_id(OTHER).0,
+    };
+    learner.ask(OTHER, &RetentionRequest::Delete(id));
+    assert_eq!(learner.rekey(ACME, WRITER, 70), DONE);
+    let mut copy = learner.reloaded();
+    assert_eq!(copy.image_bytes(), learner.image_bytes());
+    assert_eq!(copy.executor.stream().retention().graces.all().count(), 1);
+    copy.session(70, WRITER);
+
+    // Its file lists the replaced keys again.
+    let mut restored = Learner::new();
+    assert!(restored.executor.inherit_clients(&learner.executor));
+    restored.executor.succeed(learner.executor);
+    assert_eq!(restored.history(), copy.history());
+    assert_eq!(
+        restored.try_open(WRITER, WRITER),
+        Err("SessionLapsed".to_owned())
+    );
+    restored.session(70, WRITER);
+    assert_eq!(restored.rekey(ACME, WRITER, 71), DONE);
+}

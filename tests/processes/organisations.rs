@@ -1,0 +1,332 @@
+//! Members form a cluster, rotate keys, join and leave. `docs/security.md` lists what one of them can do alone.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::order_http::{gateway_of, request};
+use crate::producer_command::{RESUME, append, numbers};
+use crate::support::{Ended, Testnet, base_port, run, twostep};
+
+const FOUNDERS: [&str; 4] = ["acme", "bolt", "cora", "dune"];
+
+/// Each founder has `node-K`, `admin-K` and `client-K`. Three admins must sign.
+struct Consortium {
+    net: Testnet,
+    port: u16,
+    /// What `join` has told the last admin.
+    joined: String,
+}
+
+impl Consortium {
+    fn form() -> Consortium {
+        let (net, port) = (Testnet::open(TempDir::new().unwrap(), 4), base_port(5));
+        let mut all = Consortium {
+            net,
+            port,
+            joined: String::new(),
+        };
+        let mut words = "cluster new --order".to_owned();
+        for (place, name) in (0..).zip(FOUNDERS) {
+            let [node, admin, client] = [("node", "--node"), ("admin", "--admin"), ("client", "")]
+                .map(|(kind, flag)| all.line(&format!("keygen {kind}-{place} {flag}")));
+            let address = format!("127.0.0.1:{}", port + place);
+            words += &format!(
+                " --member {name}={address},{node} --admin {name}={admin} --client {name}/gateway={client}"
+            );
+        }
+        all.run(&words).ok();
+        for place in 0..4 {
+            for kind in ["node", "client", "admin"] {
+                let joined = all.run(&format!("join {kind}-{place} --cluster cluster.toml"));
+                all.joined.clone_from(&joined.ok().stderr);
+            }
+            all.net.start(place, "");
+        }
+        all.net.wait_ready();
+        all.sign_and_submit("members.toml", 0);
+        all
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = twostep(words);
+        command.current_dir(self.net.dir.path());
+        command
+    }
+
+    fn run(&self, words: &str) -> Ended {
+        run(self.command(words))
+    }
+
+    fn line(&self, words: &str) -> String {
+        self.run(words).ok().stdout.trim().to_owned()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.net.dir.path().join(name)
+    }
+
+    /// The admins from `first` to 2 sign. Returns what the last one has read.
+    fn sign_and_submit(&self, file: &str, first: usize) -> String {
+        let sign = |admin| self.run(&format!("cluster sign {file} --cluster admin-{admin}"));
+        let mut read = Vec::from_iter((first..3).map(|admin| sign(admin).ok().stderr.clone()));
+        for _repeat in 0..2 {
+            self.run(&format!("cluster submit {file} --cluster admin-0"))
+                .ok();
+        }
+        read.pop().unwrap()
+    }
+
+    fn change(&self, words: &str) -> String {
+        self.run(&format!(
+            "cluster {words} --yes --out change.toml --cluster admin-0"
+        ))
+        .ok();
+        self.sign_and_submit("change.toml", 1)
+    }
+
+    fn lines(&self, words: &str) -> Vec<Value> {
+        let listed = self.line(&format!("{words} --json --cluster admin-0"));
+        listed.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    /// The id of a member's gateway, or of its admin.
+    fn id(&self, member: &str, is_admin: bool) -> String {
+        let all = self.lines("cluster clients list");
+        let found = all
+            .iter()
+            .find(|it| it["member"] == member && it["admin"] == is_admin);
+        found.unwrap()["client"].as_str().unwrap().to_owned()
+    }
+
+    fn assert_powerless(&self, folder: &str) {
+        for words in [
+            "client follow --from oldest --limit 1",
+            "consumers delete billing",
+            "cluster show",
+        ] {
+            self.run(&format!("{words} --timeout 2s --cluster {folder}"))
+                .refused("revoked");
+        }
+        append(&self.path(folder), "--timeout 2s", "stolen\n").refused("revoked");
+    }
+}
+
+fn has_all(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "expected {part:?} in:\n{text}");
+    }
+}
+
+#[test]
+fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
+    let mut all = Consortium::form();
+    let shown = all.line("cluster show --cluster admin-3");
+    let fingerprint = shown
+        .lines()
+        .find(|line| line.starts_with("fingerprint "))
+        .unwrap();
+    has_all(
+        &all.joined,
+        &[
+            fingerprint,
+            "3 of 4 admins must sign",
+            "this directory",
+            "NOT encrypted",
+        ],
+    );
+    has_all(
+        &shown,
+        &[
+            "(dune), this directory",
+            "member cora has 1 of the nodes",
+            "readable: 7 days",
+        ],
+    );
+
+    let id = all.id("acme", false);
+    all.line("consumers set billing oldest --cluster client-0");
+    append(&all.path("client-0"), RESUME, numbers(0..10)).ok();
+    let keys = all.line(&format!("keygen new --cluster cluster.toml --for {id}"));
+    let rekey = |keys: &str, admin| {
+        all.run(&format!(
+            "cluster clients rekey {id} {keys} --cluster admin-{admin}"
+        ))
+    };
+    rekey(&keys, 1).refused("3 admins must sign");
+    rekey(keys.split_once(':').unwrap().0, 0).refused("--for");
+    rekey(&keys, 0).ok();
+    has_all(&rekey(&keys, 0).ok().stderr, &["done already"]);
+    all.assert_powerless("client-0");
+
+    append(&all.path("new"), RESUME, numbers(0..15)).ok();
+    let new = all.path("new");
+    let (_, port) = gateway_of(&mut all.net, &new, "");
+    let ask = |line: &str, body: &str| request(port, line, "", body.as_bytes()).unwrap();
+    let page: Value = ask("GET /order/page?from=oldest&until=newest&details=1", "")
+        .1
+        .parse()
+        .unwrap();
+    let operations = page["operations"].as_array().unwrap();
+    assert_eq!(operations.len(), 15);
+    assert!(
+        operations
+            .iter()
+            .all(|it| it["client"] == id && it["member"] == "acme" && it["label"] == "gateway")
+    );
+
+    let commit = |place: usize, more| {
+        let body = format!(r#"{{"cursor":{}{more}}}"#, operations[place]["cursor"]);
+        ask("PUT /order/consumers/billing", &body).0
+    };
+    assert_eq!(
+        [
+            commit(12, ""),
+            commit(2, ""),
+            commit(2, r#","rewind":true"#)
+        ],
+        [200, 409, 200]
+    );
+    has_all(
+        &ask("GET /order/consumers", "").1,
+        &[&id, r#""member":"acme""#],
+    );
+    let status = all.line("status --dir node-1");
+    has_all(
+        &status,
+        &[
+            "(cora)",
+            &format!("billing@{id} (acme/gateway)"),
+            &format!("client {id} (acme/gateway)"),
+        ],
+    );
+    let deletions = ["", "?now=1", "?now=1"]
+        .map(|it| ask(&format!("DELETE /order/consumers/billing{it}"), "").0);
+    assert_eq!(deletions, [200, 200, 404]);
+
+    has_all(
+        &all.line("cluster history --cluster client-2"),
+        &["made alone by", "(acme/gateway) gets the keys"],
+    );
+    all.net.wait_log(3, "(acme/gateway) gets the keys");
+}
+
+#[test]
+fn one_admin_alone_changes_nothing_of_the_others() {
+    let all = Consortium::form();
+    let (victim, admin) = (all.id("acme", false), all.id("acme", true));
+    all.line("consumers set billing oldest --cluster client-0");
+    let keys = all.line("keygen stranger --cluster cluster.toml");
+    let before = (
+        all.lines("cluster history"),
+        all.lines("cluster clients list").len(),
+    );
+    for words in [
+        format!("clients add {keys}"),
+        format!("clients revoke {victim}"),
+        format!("clients rekey {victim} {keys}"),
+        format!("clients release {victim}"),
+        format!("members add dune --client {victim}"),
+        format!("admins --remove {admin}"),
+        format!("rekey 0 {keys}"),
+        "set retention=1s".to_owned(),
+        "set consumer_hold=0".to_owned(),
+        "set repair_rate=100kB".to_owned(),
+    ] {
+        all.run(&format!("cluster {words} --yes --cluster admin-3"))
+            .refused("sign");
+    }
+    for sender in ["admin-3", "client-3"] {
+        for flag in ["", "--now"] {
+            let words =
+                format!("consumers delete billing --client {victim} {flag} --cluster {sender}");
+            all.run(&words).refused("admin of the consumer's member");
+        }
+    }
+    assert_eq!(
+        before,
+        (
+            all.lines("cluster history"),
+            all.lines("cluster clients list").len()
+        )
+    );
+    assert_eq!(all.lines("consumers").len(), 1);
+
+    let read = all.change("members add dune --node 2");
+    has_all(&read, &["expires at", "WARNING: dune has 2 nodes"]);
+    all.run("cluster admins --needed 1 --yes --out one.toml --cluster admin-0")
+        .ok();
+    let read = all.run("cluster sign one.toml --cluster admin-1");
+    has_all(&read.ok().stderr, &["bolt alone can change the cluster"]);
+}
+
+#[test]
+fn a_member_joins_and_another_is_expelled_with_one_change_each() {
+    let mut all = Consortium::form();
+    let expel = "cluster members expel dune --yes --out early.toml --cluster admin-0";
+    all.run(expel).refused("Add a node first");
+    let [node, admin, client] = [("node", "--node"), ("admin", "--admin"), ("client", "")]
+        .map(|(kind, flag)| all.line(&format!("keygen {kind}-4 {flag} --cluster cluster.toml")));
+    let process = all.command("node --config node-4/config.toml").spawn();
+    all.net.adopt(process.unwrap());
+    let address = format!("127.0.0.1:{}", all.port + 4);
+    let read = all.change(&format!(
+        "members add eden --node {address},{node} --admin {admin} --client {client}=gateway"
+    ));
+    has_all(
+        &read,
+        &[
+            "node 4 (eden)",
+            "3 of 5 admins",
+            "(eden)  joins",
+            "belongs to eden/gateway",
+        ],
+    );
+    append(&all.path("client-4"), "", "hello\n").ok();
+
+    let read = all.change("members expel dune");
+    has_all(
+        &read,
+        &[
+            "node 3 (dune)",
+            "(dune) is no admin any more",
+            "(dune/gateway)",
+            "stays for 7 days",
+        ],
+    );
+    all.assert_powerless("client-3");
+    all.assert_powerless("admin-3");
+    has_all(&all.run(expel).ok().stderr, &["done already"]);
+    all.run(&expel.replace("dune", "dnue"))
+        .refused("no member dnue");
+    let shown = all.lines("cluster show").remove(0);
+    assert_eq!(
+        shown["members"],
+        serde_json::json!(["acme", "bolt", "cora", "eden"])
+    );
+    for entry in all.lines("cluster history") {
+        let signers = entry["signers"].as_array().unwrap().iter();
+        let mut members = Vec::from_iter(signers.map(|it| it["member"].as_str().unwrap()));
+        members.sort_unstable();
+        assert_eq!(members, FOUNDERS[..3], "{entry}");
+    }
+}
+
+#[test]
+fn the_leaked_key_of_an_admin_can_do_nothing_after_the_runbook() {
+    let all = Consortium::form();
+    let leaked = all.id("dune", true);
+    let keys = all.line("keygen new --admin --cluster cluster.toml");
+    all.change(&format!("admins --add {keys} --remove {leaked}"));
+    let own = all.id("dune", false);
+    all.run(&format!(
+        "cluster clients revoke {own} --yes --cluster admin-3"
+    ))
+    .refused("admin");
+    all.change(&format!("clients revoke {leaked}"));
+    all.assert_powerless("admin-3");
+    all.change(&format!("members add dune --admin {keys}"));
+    assert_ne!(all.id("dune", true), leaked);
+}
