@@ -215,6 +215,8 @@ class Reader(unittest.TestCase):
             next(one for one in own_blocks(self.edition + other) if one.heading == heading)
             for other, heading in starts
         ]
+        if page == "docs/members.md":
+            first += own_blocks(self.edition + "docs/forming.md")
         with Shell(self.examples_release) as shell:
             if page == "docs/migrating.md":
                 archive = ROOT / "tests/processes/formats/687b014.tar.gz"

@@ -315,8 +315,8 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
 }
 
 #[test]
-fn the_leaked_key_of_an_admin_can_do_nothing_after_the_runbook() {
-    let all = Consortium::form();
+fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
+    let mut all = Consortium::form();
     let leaked = all.id("dune", true);
     let keys = all.line("keygen new --admin --cluster cluster.toml");
     all.change(&format!("admins --add {keys} --remove {leaked}"));
@@ -329,4 +329,16 @@ fn the_leaked_key_of_an_admin_can_do_nothing_after_the_runbook() {
     all.assert_powerless("admin-3");
     all.change(&format!("members add dune --admin {keys}"));
     assert_ne!(all.id("dune", true), leaked);
+
+    all.net.kill(3);
+    let keys = all.line("keygen node-4 --node --cluster cluster.toml");
+    let process = all.command("node --config node-4/config.toml").spawn();
+    all.net.adopt(process.unwrap());
+    all.change(&format!("rekey 3 {keys}"));
+    let thief = all.run("node --config node-3/config.toml --listen 127.0.0.1:0");
+    has_all(&thief.ok().stderr, &["it is no member any more"]);
+    has_all(
+        &all.line("cluster show --cluster admin-0"),
+        &["member dune has 1 of the nodes"],
+    );
 }

@@ -1,10 +1,13 @@
 //! Which bundles a node takes, by mode and admission.
 
+use twostep_net::pool::Body;
+
 use super::*;
 use crate::clients::Admins;
 use crate::configuration::Limits;
+use crate::message::batch::writer::name_client;
 use crate::message::batch::{Bundle, BundleWriter};
-use crate::protocol::testing::{bundle, client, cluster, identity, request, six, tag_keys};
+use crate::protocol::testing::{batch, bundle, client, cluster, identity, request, six, tag_keys};
 
 struct World {
     scope: Scope,
@@ -190,4 +193,46 @@ fn a_bad_signature_among_good_ones_is_found() {
         batch.check(&bundle.view(), &bundle.digest());
     }
     assert_eq!(batch.finish(), Err(Refusal::Unauthentic));
+}
+
+const OWNER: u8 = 60;
+const THIEF: u8 = 61;
+
+/// Whether a node takes a bundle with this header, mark and signer: as a submission, and as a bound value.
+fn takes(version: u32, [client, mark, signer]: [u8; 3]) -> [bool; 2] {
+    let id = |seed| identity(seed).public().client_id();
+    let clients = [OWNER, THIEF].map(|seed| ClientEntry::new(identity(seed).public()));
+    let lean = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+    let lean = lean.with_clients(ClientDirectory::new(clients), Admins::default());
+    let lean = lean.unwrap().with_version(version);
+    let (scope, mut writer) = (lean.scope(), BundleWriter::new(id(mark)));
+    name_client(&mut writer, id(client));
+    assert!(writer.push(&request(1)));
+    let bytes = writer.finish_signed_in(FaultModel::Lean, &scope, &identity(signer), &[]);
+    let bundle = Bundle::parse(Body::from_vec(bytes.to_vec()), &scope, lean.limits()).unwrap();
+
+    let verifier = RequestVerifier::new(&lean, NodeId(0), Arc::new(identity(0))).unwrap();
+    let submitted = verifier.check_submitted(&bundle.view(), &bundle.digest());
+    let mut bound = verifier.bound_batch();
+    let digest = bundle.digest();
+    batch(&scope, &[bundle])
+        .bundles()
+        .for_each(|view| bound.check(&view, &digest));
+    [submitted.is_ok(), bound.finish().is_ok()]
+}
+
+#[test]
+fn only_the_keys_in_its_mark_make_a_bundle() {
+    assert_eq!(takes(5, [THIEF, OWNER, OWNER]), [true, true]);
+    assert_eq!(takes(5, [THIEF, OWNER, THIEF]), [false, false]);
+    assert_eq!(
+        takes(5, [THIEF, 62, 62]),
+        [false, true],
+        "the node may not know them yet"
+    );
+}
+
+#[test]
+fn before_version_5_a_mark_proves_nothing() {
+    assert_eq!(takes(4, [OWNER, THIEF, THIEF]), [false, false]);
 }
