@@ -300,3 +300,11 @@ class Strangers(unittest.TestCase):
         self.assertNotIn("READY", self.cluster.log(new.name))
         other.start()
         self.assertEqual(new.accounts(), {"ann": 1})
+
+    def test_the_cluster_holds_an_earlier_cursor_for_a_rebuilt_replica(self):
+        first = self.ledgers[0]
+        gateway = replica.Gateway(f"http://127.0.0.1:{first.gateway}")
+        earlier, later = (first.append(key, [b"hello"]) for key in "ab")
+        gateway.commit("ledger", cursor=later)
+        gateway.hold("ledger", earlier)
+        self.assertEqual(first.consumers()[0]["cursor"], earlier)
