@@ -57,12 +57,36 @@ pub(crate) struct Local {
     pub directory: Box<dyn Directory + Send>,
 }
 
+impl Local {
+    /// Why this client may not have a link, if it is not listed.
+    pub fn refusal_of_unlisted(&self, party: Party) -> Option<LinkError> {
+        let may_stay = party.client().is_none()
+            || self.directory.open_to_clients()
+            || self.directory.public(party).is_some();
+        (!may_stay).then(|| self.refusal_of(party))
+    }
+
+    fn refusal_of(&self, unlisted: Party) -> LinkError {
+        if self.directory.has_revoked(unlisted) {
+            LinkError::revoked(unlisted)
+        } else {
+            LinkError::unknown_party(unlisted)
+        }
+    }
+}
+
 /// Lists who may connect, and what all others may know.
 pub trait Directory {
     fn public(&self, party: Party) -> Option<PublicIdentity>;
 
     /// Whether unlisted clients may connect. They must own the key from which their id is made.
     fn open_to_clients(&self) -> bool {
+        false
+    }
+
+    /// Whether an unlisted party is known to have lost its place in the list.
+    #[doc(hidden)]
+    fn has_revoked(&self, _party: Party) -> bool {
         false
     }
 
@@ -196,7 +220,7 @@ impl Hello {
             None if local.directory.open_to_clients() => self
                 .stranger()
                 .ok_or_else(|| LinkError::unknown_party(self.from)),
-            None => Err(LinkError::unknown_party(self.from)),
+            None => Err(local.refusal_of(self.from)),
         }
     }
 

@@ -124,6 +124,16 @@ pub mod __private {
         net.set_linked_elsewhere(node, is_linked);
     }
 
+    /// Ends the links of the clients that the directory no longer lists, and tells them why.
+    pub fn refuse_unlisted(net: &mut crate::Net) {
+        net.refuse_unlisted();
+    }
+
+    /// Whether the peer has said that our keys are revoked.
+    pub fn tells_of_revocation(why: &crate::LinkDown) -> bool {
+        crate::refusal::tells_of_revocation(why)
+    }
+
     /// As [`Sender::send`], but it wakes the loop only if `must_wake` says so once the item is queued.
     pub fn send_waking_if<T>(
         sender: &Sender<T>,

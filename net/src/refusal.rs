@@ -13,6 +13,8 @@ use crate::address::Address;
 use crate::packet::PacketError;
 
 pub(crate) const DETAIL_BYTES_MAX: usize = 400;
+/// Clients recognise these words, so they never change. Older ones show them.
+const REVOKED: &str = "admins have revoked or replaced our keys";
 
 macro_rules! refusals {
     ($($(#[$doc:meta])* $variant:ident = $code:literal $name:literal,)+) => {
@@ -201,6 +203,12 @@ impl LinkError {
         };
         let local = format!("it says that it is {party}, {local}");
         Self::new(Refusal::UnknownParty, local, remote)
+    }
+
+    /// A node that lags does not list a new client either. Only this refusal says that it once did.
+    pub(crate) fn revoked(party: Party) -> Self {
+        let local = format!("it says that it is {party}, whose keys are revoked");
+        Self::new(Refusal::UnknownParty, local, REVOKED)
     }
 
     pub(crate) fn unknown_key(party: Party) -> Self {
@@ -400,6 +408,12 @@ pub enum LinkDown {
     Unresolved { address: Address, source: io::Error },
 }
 
+/// Whether the peer has said that our keys are revoked.
+pub(crate) fn tells_of_revocation(why: &LinkDown) -> bool {
+    matches!(why, LinkDown::RefusedUs(refused)
+        if refused.reason == Refusal::UnknownParty && refused.detail == REVOKED)
+}
+
 /// Who was at the other end of a connection that ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemoteEnd {
@@ -460,6 +474,17 @@ mod tests {
             words(false),
             r#"somebody without a proof of identity refused us: "no\" it is down \"" (cluster)"#
         );
+    }
+
+    #[test]
+    fn only_the_pinned_words_tell_of_a_revocation() {
+        let party = Party::Client(twostep_crypto::ClientId([1; 16]));
+        let tells =
+            |body: &[u8]| tells_of_revocation(&LinkDown::RefusedUs(read_refusal(body, false)));
+        let body = LinkError::revoked(party).to_body();
+        assert_eq!(body, b"\x05\0admins have revoked or replaced our keys");
+        assert!(tells(&body));
+        assert!(!tells(&LinkError::unknown_party(party).to_body()));
     }
 
     #[test]

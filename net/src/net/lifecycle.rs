@@ -174,6 +174,10 @@ impl Net {
             self.refuse(link, &LinkError::unknown_key(party));
             return None;
         }
+        if let Some(error) = self.local.refusal_of_unlisted(party) {
+            self.refuse(link, &error);
+            return None;
+        }
         let origin = LinkOrigin::of(self, link)?;
         let present = self.peers.get(&party).and_then(|peer| peer.origin);
         if present.is_some_and(|present| present.outranks(&origin)) {
@@ -221,6 +225,21 @@ impl Net {
             self.cancel_dial(party);
         }
         Some(party)
+    }
+
+    /// Ends the links of the clients that the directory no longer lists.
+    pub(crate) fn refuse_unlisted(&mut self) {
+        let slots = (0..).zip(&mut self.slots);
+        let refused = slots.filter_map(|(index, slot)| {
+            let (link, connection) = slot.connection(index)?;
+            let Phase::Up(party) = connection.phase else {
+                return None;
+            };
+            Some((link, self.local.refusal_of_unlisted(party)?))
+        });
+        for (link, error) in Vec::from_iter(refused) {
+            self.refuse(link, &error);
+        }
     }
 
     /// Refuses the peer: counts it, tells it why, and leaves it time to read the reason.

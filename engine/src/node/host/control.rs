@@ -40,6 +40,9 @@ impl Host {
                 self.watch_peers(&readiness, self.time(now));
                 self.tell_hindrance(links, &readiness);
             }
+            if self.list_watch.is_due(&self.resources.verifier.directory()) {
+                links.refuse_unlisted();
+            }
             if self.logged_ready != Some(self.is_ready(self.time(now))) {
                 self.collector.ask_readiness();
             }

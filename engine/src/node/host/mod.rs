@@ -21,6 +21,7 @@ mod gating;
 mod hindrances;
 pub mod hosted;
 mod journaling;
+mod list_watch;
 mod messages;
 mod outcome;
 mod peer_watch;

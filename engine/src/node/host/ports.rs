@@ -44,6 +44,9 @@ pub trait Links {
     /// Reads nothing from a client for a time.
     fn pause(&mut self, _client: ClientId, _time: Duration) {}
 
+    /// Ends the links of the clients that are no longer listed.
+    fn refuse_unlisted(&mut self) {}
+
     /// All further messages belong to the next epoch.
     fn enter(&mut self, _next: NextEpoch<'_>) {}
 

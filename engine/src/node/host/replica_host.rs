@@ -16,6 +16,7 @@ use super::client_pauses::ClientPauses;
 use super::effects::{Outbox, Sink};
 use super::execution::Execution;
 use super::hosted::HostedMachine;
+use super::list_watch::ListWatch;
 use super::ports::Links;
 use super::settled_decree::SettledDecree;
 use super::sleep::SleepWatch;
@@ -113,6 +114,7 @@ pub struct Host {
     pub(super) settled: SettledDecree,
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
+    pub(super) list_watch: ListWatch,
     pub(super) wall_clock: WallClock,
     /// The last [`Input::Wake`].
     pub(super) wake_at: Option<Timestamp>,

@@ -16,6 +16,7 @@ use super::control::READINESS_EVERY;
 use super::effects::Outbox;
 use super::execution::{DedicatedThread, Execution, NodeExecutor};
 use super::hosted::{Beginning, Hosted, HostedMachine};
+use super::list_watch::ListWatch;
 use super::ports::Simulator;
 use super::replica_host::{BaseSnapshot, ControlPort, EpochResources, Host, Identification};
 use super::sleep::SleepWatch;
@@ -302,6 +303,7 @@ impl Start {
             settled: Default::default(),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
+            list_watch: ListWatch::default(),
             wall_clock: WallClock::new(self.clock.clone()),
             wake_at: None,
             sleep: SleepWatch::new(config.cluster.read_lease),

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tracing::{debug, info};
-use twostep_net::__private::{LinkOrigin, set_linked_elsewhere};
+use twostep_net::__private::{LinkOrigin, refuse_unlisted, set_linked_elsewhere};
 use twostep_net::pool::{Body, Pool};
 use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, WakeUp, queue};
 
@@ -36,6 +36,8 @@ pub(super) enum LaneCommand {
     Pause(ClientId, Duration),
     /// Close a link: the same node has one at another lane, which stays.
     Close(LinkId),
+    /// End the links of the clients that are no longer listed.
+    RefuseUnlisted,
     /// Whether another lane has a link to a node that this lane dials.
     LinkedElsewhere(NodeId, bool),
     /// Report what the links have done, for this round.
@@ -335,6 +337,7 @@ impl Service for Lane {
                     }
                 }
                 LaneCommand::Close(link) => net.close(link),
+                LaneCommand::RefuseUnlisted => refuse_unlisted(net),
                 LaneCommand::LinkedElsewhere(node, is_linked) => {
                     set_linked_elsewhere(net, node, is_linked);
                 }

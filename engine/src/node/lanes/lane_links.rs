@@ -150,6 +150,10 @@ impl Links for LaneLinks {
         self.senders().for_each(|lane| lane.pause(client, time));
     }
 
+    fn refuse_unlisted(&mut self) {
+        self.senders().for_each(LaneSender::refuse_unlisted);
+    }
+
     fn enter(&mut self, next: NextEpoch<'_>) {
         // Nodes that leave get the birth before their links close.
         self.flush();

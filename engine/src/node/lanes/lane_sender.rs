@@ -28,7 +28,7 @@ pub(super) struct LaneSender {
     commands: queue::Sender<LaneCommand>,
     /// Oldest first. Bounded: one report, a close for each link to a node, [`FAULTS_MAX`] faults,
     /// one end of faults, one list of addresses, one notice of a link for each node,
-    /// and the epochs that admins began meanwhile.
+    /// one refusal of unlisted clients, and the epochs that admins began meanwhile.
     kept: VecDeque<LaneCommand>,
 }
 
@@ -49,6 +49,13 @@ impl LaneSender {
     /// Makes the lane read nothing from a client for a time.
     pub fn pause(&self, client: ClientId, time: Duration) {
         let _ = self.commands.send(LaneCommand::Pause(client, time));
+    }
+
+    /// Makes the lane end the links of the clients that are no longer listed.
+    pub fn refuse_unlisted(&mut self) {
+        self.kept
+            .retain(|command| !matches!(command, LaneCommand::RefuseUnlisted));
+        self.send(LaneCommand::RefuseUnlisted);
     }
 
     /// Makes the lane go on in the next epoch.

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use tracing::{debug, info};
+use twostep_net::__private::refuse_unlisted;
 use twostep_net::{Address, Body, LinkDown, LinkId, Net, Reactor, RemoteEnd, SendOutcome, Service};
 
 use crate::encoder::MessageEncoder;
@@ -116,6 +117,10 @@ impl Links for LoopLinks<'_> {
         for link in self.clients.of(client) {
             self.net.pause(*link, time);
         }
+    }
+
+    fn refuse_unlisted(&mut self) {
+        refuse_unlisted(self.net);
     }
 
     fn enter(&mut self, next: NextEpoch<'_>) {

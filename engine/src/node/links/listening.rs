@@ -17,7 +17,7 @@ use crate::configuration::Configuration;
 use crate::node::observe::public_pages::PublicPages;
 use crate::node::{NodeConfig, NodeError, NodeOptions};
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::Party;
+use crate::types::{ClientId, Party};
 
 /// How long a node waits for its address. The kernel frees the sockets of a killed process a moment
 /// after the process has ended.
@@ -136,6 +136,13 @@ impl LinkDirectory {
             Party::Client(client) => Some(verifier.directory().get(client)?.public),
         }
     }
+
+    fn has_revoked(&self, client: ClientId) -> bool {
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
+        let (_, verifier) = &*present;
+        // Any stranger can ask this, and a search of the list would hash a thousand keys.
+        verifier.knows(client) && verifier.admit(client).is_err()
+    }
 }
 
 /// The directory of one loop.
@@ -144,6 +151,12 @@ struct SharedDirectory(Arc<LinkDirectory>);
 impl Directory for SharedDirectory {
     fn public(&self, party: Party) -> Option<PublicIdentity> {
         self.0.public(party)
+    }
+
+    fn has_revoked(&self, party: Party) -> bool {
+        party
+            .client()
+            .is_some_and(|client| self.0.has_revoked(client))
     }
 
     fn page(&self, number: u32) -> Option<Arc<[u8]>> {
