@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use twostep_engine::__private::{BearerToken, missing_links};
+use twostep_engine::__private::{BearerToken, Revocation, missing_links, revocation};
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
@@ -33,6 +33,8 @@ use crate::order::{Order, append_one, consumers, producers, refusal_of_stream, r
 const OPENAPI: &str = include_str!("order/openapi.json");
 const APPEND_ROUTE: &str = "append";
 const OTHER_ROUTE: &str = "other";
+/// The `reason` of a failure.
+const REVOKED: &str = "revoked";
 
 /// The HTTP side of a gateway or a mirror. It answers whether or not the cluster does.
 pub struct HttpService {
@@ -49,6 +51,8 @@ enum Cluster {
     /// Requests wait for the end of this first attempt.
     Sought,
     Unreachable,
+    /// More than f nodes refuse the gateway, perhaps because it is revoked.
+    Refusing(Option<Revocation>),
     Connected(Arc<Order>, Router),
 }
 
@@ -67,6 +71,11 @@ impl HttpService {
     /// Requests get 503 until `on_connected`.
     pub fn on_unreachable(&self) {
         self.cluster.send_replace(Cluster::Unreachable);
+    }
+
+    /// Requests get 503 until `on_connected`, or 403 after a revocation.
+    pub fn on_refused(&self, revocation: Option<Revocation>) {
+        self.cluster.send_replace(Cluster::Refusing(revocation));
     }
 
     /// It serves `more` routes beside those of the order.
@@ -134,6 +143,53 @@ impl HttpService {
         }
     }
 
+    fn revocation(&self) -> Option<Revocation> {
+        match &*self.cluster.borrow() {
+            Cluster::Connected(order, _) => revocation(order.sessions.client()),
+            Cluster::Refusing(revocation) => *revocation,
+            Cluster::Sought | Cluster::Unreachable => None,
+        }
+    }
+
+    /// Why the cluster does not serve this gateway.
+    fn obstacle(&self) -> Problem {
+        let is_refused = matches!(*self.cluster.borrow(), Cluster::Refusing(_));
+        match self.revocation() {
+            Some(revocation) => Problem::revoked(revocation),
+            None if is_refused => Problem::unavailable(
+                "the nodes refuse this gateway, and its log says why; check that an admin has added its client",
+            ),
+            None => Problem::cut_off(),
+        }
+    }
+
+    /// Names a revocation as the cause of a failure. *Never* and *unknown* stay what they are.
+    fn explained(&self, route: &str, response: Response) -> Response {
+        let status = response.status();
+        if !matches!(status.as_u16(), 403 | 503 | 504) {
+            return response;
+        }
+        let Some(revocation) = self.revocation() else {
+            return response;
+        };
+        let problem = match (status, route) {
+            (StatusCode::GATEWAY_TIMEOUT, _) => {
+                let why = format!(
+                    "no answer from the cluster: this may have been executed. {revocation}"
+                );
+                Problem(status, why)
+            }
+            (_, APPEND_ROUTE | "batch" | "producer_append" | "producer_batch") => {
+                let why = format!(
+                    "{revocation}. This request appended nothing, but an earlier attempt may have"
+                );
+                Problem(StatusCode::FORBIDDEN, why)
+            }
+            _ => Problem::revoked(revocation),
+        };
+        problem.respond_for(REVOKED)
+    }
+
     /// None unless the cluster answers.
     async fn newest(&self) -> Option<Decree> {
         self.order()?.newest.recent().await
@@ -148,7 +204,8 @@ impl HttpService {
         self.token.as_ref().is_none_or(|token| token.is_in(shown()))
     }
 
-    fn count(&self, route: &'static str, exchange: &Exchange, response: Response) -> Response {
+    fn finish(&self, route: &'static str, exchange: &Exchange, response: Response) -> Response {
+        let response = self.explained(route, response);
         if exchange.end() {
             self.metrics.count(route, response.status());
         }
@@ -166,15 +223,12 @@ impl HttpService {
             .wait_for(|it| !matches!(it, Cluster::Sought))
             .await
             .map(|it| it.clone());
-        let Ok(Cluster::Connected(_, routes)) = known else {
+        let (Ok(Cluster::Connected(_, routes)), None) = (known, self.revocation()) else {
+            let problem = self.obstacle();
             return match route(&request) {
-                "stream" => refusal_of_stream(request.headers(), Problem::cut_off()),
-                "producer_append" | "producer_batch" => {
-                    Problem::cut_off().of_named_append().into_response()
-                }
-                _ => Problem::cut_off()
-                    .of_append(request.headers())
-                    .into_response(),
+                "stream" => refusal_of_stream(request.headers(), problem),
+                "producer_append" | "producer_batch" => problem.of_named_append().into_response(),
+                _ => problem.of_append(request.headers()).into_response(),
             };
         };
         let Ok(response) = TowerToHyperService::new(routes).call(request).await;
@@ -197,11 +251,12 @@ impl Handler for Front {
             && request.uri().path() == "/order"
             && self.service.is_authorized(request.headers())
             && let Some(order) = self.service.order()
+            && revocation(order.sessions.client()).is_none()
         {
             let (head, body) = request.into_parts();
             exchange.begin(APPEND_ROUTE);
             let response = append_one(&order, &head.headers, Body::new(body), Some(exchange)).await;
-            return self.service.count(APPEND_ROUTE, exchange, response);
+            return self.service.finish(APPEND_ROUTE, exchange, response);
         }
         let Some(home) = self
             .home
@@ -222,9 +277,12 @@ impl Handler for Front {
 }
 
 async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static str, Problem> {
-    let order = service.order().ok_or_else(Problem::cut_off)?;
-    if !order.newest.is_answered().await {
-        return Err(Problem::cut_off());
+    let is_answered = match service.order() {
+        Some(order) if service.revocation().is_none() => order.newest.is_answered().await,
+        _ => false,
+    };
+    if !is_answered {
+        return Err(Problem::unavailable(service.obstacle().1));
     }
     if service
         .chain
@@ -270,5 +328,5 @@ async fn counted(
 ) -> Response {
     let route = route(&request);
     exchange.begin(route);
-    service.count(route, &exchange, service.answer(request).await)
+    service.finish(route, &exchange, service.answer(request).await)
 }

@@ -9,6 +9,7 @@ use twostep_net::Transport;
 pub use twostep_protocol::__private::{Notice, Rule, Space, mark, mark_if, record_marks};
 
 pub use crate::body_coding::{ENCODED_BODY, encodes_body};
+pub use crate::client::revocation::Revocation;
 use crate::client::{Client, Cluster};
 use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;
@@ -192,6 +193,16 @@ pub async fn ask_snapshots(client: &Client, learner: NodeId) -> Option<SnapshotR
 /// Why the cluster cannot append, if more nodes than may lie have lately told this client.
 pub fn told_hindrance(client: &Client) -> Option<Hindrance> {
     client.hindrance()
+}
+
+/// Some while more nodes than may lie say that this client is revoked.
+pub fn revocation(client: &Client) -> Option<Revocation> {
+    client.revocation()
+}
+
+/// Waits for a [`revocation`].
+pub async fn until_revoked(client: &Client) -> Revocation {
+    client.until_revoked().await
 }
 
 /// The proposers and learners to which the client has no link, with the reasons.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use twostep_engine::__private::{MachineKind, ask_machine};
+use twostep_engine::__private::{MachineKind, ask_machine, revocation};
 use twostep_engine::Freshness;
 use twostep_engine::client::{Client, ClientOptions, Session, SessionPool};
 use twostep_engine::configuration::Configuration;
@@ -15,6 +15,7 @@ use twostep_engine::store::recipes::Store;
 use twostep_net::DriverChoice;
 
 use crate::arguments::duration;
+use crate::exit::after_revocation;
 
 /// How long a command waits for the learners to say what they run.
 const MACHINE_WITHIN: Duration = Duration::from_secs(2);
@@ -117,7 +118,10 @@ impl Connection {
             if let Err(error) = folder.follow(&store.0.client().cluster().births) {
                 print_notice!("twostep: cannot note the present nodes: {error}");
             }
-            done
+            done.map_err(|error| match revocation(store.0.client()) {
+                Some(revocation) => after_revocation(&error, revocation),
+                None => error,
+            })
         })
     }
 

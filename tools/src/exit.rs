@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use twostep_engine::__private::Revocation;
 use twostep_engine::client::{
     AdminError, CallError, CallRefused, ConnectError, OpenError, PoolError, ReadError, SessionError,
 };
@@ -62,8 +63,7 @@ impl Status {
                 cause.downcast_ref().map(of_session),
                 cause.downcast_ref().map(of_admin),
                 cause.downcast_ref().and_then(of_passive),
-                matches!(cause.downcast_ref(), Some(ConnectError::Unreachable(_)))
-                    .then_some(Status::Busy),
+                cause.downcast_ref().and_then(of_connect),
             ]
             .into_iter();
             kinds.find_map(|kind| kind)
@@ -82,6 +82,23 @@ impl Status {
             RecipeError::Reply(_) => Status::Failed,
         }
     }
+}
+
+/// Names the cause of a failure. What is unknown stays so, but nothing is worth a retry.
+pub fn after_revocation(error: &anyhow::Error, revocation: Revocation) -> anyhow::Error {
+    let why = format!("{}. {revocation}", explained(error));
+    match Status::of(error) {
+        Some(Status::Busy) => Failure(Status::Refused, why).into(),
+        Some(status) => Failure(status, why).into(),
+        None => anyhow::Error::msg(why),
+    }
+}
+
+fn of_connect(error: &ConnectError) -> Option<Status> {
+    let ConnectError::Unreachable(missing) = error else {
+        return None;
+    };
+    Some(Revocation::among(missing).map_or(Status::Busy, |_| Status::Refused))
 }
 
 fn of_pool(error: &PoolError) -> Status {

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use twostep_engine::__private::{BearerToken, MachineKind, drain};
+use twostep_engine::__private::{BearerToken, MachineKind, Revocation, drain};
 use twostep_engine::client::{Client, ClientOptions, ConnectError, SessionPool};
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
@@ -236,7 +236,7 @@ async fn connect(options: ClientOptions, f: usize, mut http: Option<&mut Http>) 
             (Err(ref error @ ConnectError::Unreachable(ref missing)), Some(http)) => {
                 if is_refused(missing, f) {
                     warn!("the nodes refuse this gateway, so it waits: {error}");
-                    http.on_refused();
+                    http.on_refused(Revocation::among(missing));
                 } else {
                     warn!("the gateway waits: {error}");
                     http.on_unreachable();

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use twostep_engine::__private::quotas::is_throttled;
-use twostep_engine::__private::{ENCODED_BODY, encodes_body, told_hindrance};
+use twostep_engine::__private::{ENCODED_BODY, Revocation, encodes_body, told_hindrance};
 use twostep_engine::{
     AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
     SessionPool,
@@ -43,6 +43,10 @@ impl Problem {
         )
     }
 
+    pub fn revoked(revocation: Revocation) -> Problem {
+        Problem(StatusCode::FORBIDDEN, revocation.to_string())
+    }
+
     pub fn ending() -> Problem {
         Problem::unavailable("this gateway ends; connect again")
     }
@@ -63,6 +67,12 @@ impl Problem {
             self.1 += ". This request appended nothing, but an earlier request with its sequence may have";
         }
         self
+    }
+
+    pub fn respond_for(&self, reason: &str) -> Response {
+        let mut body = self.to_json();
+        body["reason"] = reason.into();
+        self.respond_with(body)
     }
 
     pub fn respond_with(&self, body: serde_json::Value) -> Response {

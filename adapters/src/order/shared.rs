@@ -1,10 +1,13 @@
 //! What the requests of one gateway share.
 
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::{Either, select};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 use twostep_engine::__private::consumers::CommitJoiner;
+use twostep_engine::__private::until_revoked;
 use twostep_engine::client::SessionPool;
 
 use super::ends::Ends;
@@ -63,9 +66,14 @@ impl Order {
         })
     }
 
-    /// Waits until the gateway ends.
-    pub(super) async fn ending(&self) {
-        let _ = self.is_ending.subscribe().wait_for(|ends| *ends).await;
+    /// Waits until a stream must end, because the gateway ends or is revoked.
+    pub(super) async fn interruption(&self) -> Problem {
+        let mut is_ending = self.is_ending.subscribe();
+        let ends = pin!(async { drop(is_ending.wait_for(|ends| *ends).await) });
+        match select(ends, pin!(until_revoked(self.sessions.client()))).await {
+            Either::Left(_) => Problem::ending(),
+            Either::Right((revocation, _)) => Problem::revoked(revocation),
+        }
     }
 
     pub(super) async fn turn_for_large_read(&self) -> Result<SemaphorePermit<'_>, Problem> {

@@ -139,23 +139,23 @@ impl<'a> Stream<'a> {
         self.out.has_ended()
     }
 
-    pub async fn run(mut self) {
-        let order = self.out.order;
+    /// An `interruption` ends the stream with its problem.
+    pub async fn run(mut self, interruption: impl Future<Output = Problem>) {
         self.out.send_beginning();
         if self.has_ended() && self.out.wish.format != Format::Page {
             return;
         }
-        let ended = match select(pin!(self.send_all()), pin!(order.ending())).await {
-            Either::Left((ended, _)) => Some(ended),
-            Either::Right(_) => None,
-        };
-        if ended.is_none() && self.out.begun_bytes > 0 {
+        let (problem, is_interrupted) =
+            match select(pin!(self.send_all()), pin!(interruption)).await {
+                Either::Left((ended, _)) => (ended.err(), false),
+                Either::Right((problem, _)) => (Some(problem), true),
+            };
+        if is_interrupted && self.out.begun_bytes > 0 {
             // The reader gets the rest of its line.
             self.out.left = 1;
             let _ = self.send_all().await;
         }
         drop(self.source);
-        let problem = ended.map_or_else(|| Some(Problem::ending()), Result::err);
         self.out.send_end(problem).await;
     }
 

@@ -133,19 +133,15 @@ async fn run(
     report: oneshot::Sender<Result<bool, Problem>>,
     outlet: &Outlet,
 ) {
-    let opened = match select(
-        pin!(Stream::open(order, wish, outlet)),
-        pin!(order.ending()),
-    )
-    .await
-    {
+    let mut interruption = pin!(order.interruption());
+    let opened = match select(pin!(Stream::open(order, wish, outlet)), &mut interruption).await {
         Either::Left((opened, _)) => opened,
-        Either::Right(_) => Err(Problem::ending()),
+        Either::Right((problem, _)) => Err(problem),
     };
     match opened {
         Ok(stream) => {
             let _ = report.send(Ok(!(wish.is_resumed && stream.has_ended())));
-            stream.run().await;
+            stream.run(interruption).await;
         }
         Err(problem) => drop(report.send(Err(problem))),
     }

@@ -197,6 +197,7 @@ impl Connection {
         introspection::check(name, command)?;
         if !matches!(name, "auth" | "hello" | "quit" | "reset") {
             self.check_authenticated()?;
+            self.shared.optimist.store.check_listed()?;
         }
         let is_barred = matches!(
             name,
@@ -231,8 +232,11 @@ impl Connection {
     async fn flush(&mut self) -> io::Result<()> {
         while !self.pipeline.is_empty() {
             let mut is_unsure = false;
-            for reply in self.pipeline.execute_some(&self.shared.optimist).await {
-                is_unsure |= is_unknown(&reply);
+            for mut reply in self.pipeline.execute_some(&self.shared.optimist).await {
+                if is_unknown(&reply) {
+                    is_unsure = true;
+                    reply = self.shared.optimist.store.unknown_with_cause();
+                }
                 let (version, bytes) = (self.state.version, reply.bytes());
                 self.socket
                     .unsent

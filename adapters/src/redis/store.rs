@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
-use twostep_engine::__private::{Rule, call_behind};
+use twostep_engine::__private::{Rule, call_behind, revocation};
 use twostep_engine::client::{
     CallError, Freshness, OpenError, PoolError, SessionError, SessionPool,
 };
@@ -44,6 +44,26 @@ impl Store {
             value_bytes_max: reply_bytes_max - 1,
             steps_max: transaction::steps_max(reply_bytes_max),
             is_second_version: Rule::RedisCollections.holds_in(configuration.version()),
+        }
+    }
+
+    /// Refuses a command while the nodes say that the gateway's client is revoked.
+    pub fn check_listed(&self) -> Result<(), Reply> {
+        revocation(self.sessions.client()).map_or(Ok(()), |why| Err(Reply::coded("NOPERM", why)))
+    }
+
+    /// For the client only: [`is_unknown`] may not recognise it.
+    pub fn unknown_with_cause(&self) -> Reply {
+        match revocation(self.sessions.client()) {
+            Some(why) => Reply::error(format!("{why}. The command may have been executed")),
+            None => unknown(),
+        }
+    }
+
+    fn refusal(&self, error: &RecipeError, writes: bool) -> Reply {
+        match (refusal(error, writes), self.check_listed()) {
+            (reply, Err(revoked)) if !is_unknown(&reply) => revoked,
+            (reply, _) => reply,
         }
     }
 
@@ -147,7 +167,7 @@ impl Store {
             .await;
         committed
             .map(|committed| committed.reply)
-            .map_err(|error| refusal(&error, writes))
+            .map_err(|error| self.refusal(&error, writes))
     }
 
     /// Orders a write with a short reply, just behind other operations.
@@ -158,7 +178,7 @@ impl Store {
     ) -> Result<Vec<u8>, Reply> {
         let store = recipes::Store(Arc::clone(&self.sessions));
         let committed = call_behind(&store, before, operation).await;
-        Ok(committed.map_err(|error| refusal(&error, true))?.reply)
+        Ok(committed.map_err(|error| self.refusal(&error, true))?.reply)
     }
 
     /// The longest values fit only the reply of a plain get.

@@ -8,6 +8,7 @@ use prost::bytes::Bytes;
 use serde_json::{Value, json};
 use tendermint_proto::v0_38::abci::{ExecTxResult, RequestQuery};
 use tokio::sync::Semaphore;
+use twostep_engine::__private::revocation;
 use twostep_engine::client::SessionPool;
 use twostep_engine::configuration::Configuration;
 
@@ -64,11 +65,19 @@ impl Server {
 
     /// The other methods have large futures, which each layer of the server would move.
     pub async fn call(&self, method: &str, params: &Params) -> Result<Value, RpcError> {
-        match method {
+        let outcome = match method {
             "broadcast_tx_async" | "broadcast_tx_sync" => self.broadcaster.sync(tx(params)?).await,
             "broadcast_tx_commit" => Box::pin(self.broadcaster.commit(tx(params)?)).await,
             _ => Box::pin(self.read(method, params)).await,
-        }
+        };
+        outcome.map_err(
+            |error| match (error, revocation(self.chain.sessions.client())) {
+                (RpcError::Internal(why), Some(cause)) => {
+                    RpcError::Internal(format!("{why}. {cause}"))
+                }
+                (error, _) => error,
+            },
+        )
     }
 
     async fn read(&self, method: &str, params: &Params) -> Result<Value, RpcError> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::future::{Either, select};
 use serde_json::{Value, json};
+use twostep_engine::__private::{revocation, until_revoked};
 
 use super::chain::FullBlock;
 use super::events::Event;
@@ -54,10 +55,11 @@ impl Subscriber {
                 !self.subscriptions.is_empty(),
             );
             let block = async move {
-                match is_subscribed {
-                    true => chain.wait_above(height).await,
-                    false => std::future::pending().await,
+                if !is_subscribed {
+                    return std::future::pending().await;
                 }
+                let revoked = pin!(until_revoked(chain.sessions.client()));
+                select(pin!(chain.wait_above(height)), revoked).await;
             };
             let received = match select(pin!(self.socket.recv()), Box::pin(block)).await {
                 Either::Left((None, _)) => return Ok(()),
@@ -119,7 +121,11 @@ impl Subscriber {
         if self.subscriptions.is_empty() {
             return Ok(());
         }
-        let chain = &self.server.chain;
+        let server = Arc::clone(&self.server);
+        let chain = &server.chain;
+        if let Some(revocation) = revocation(chain.sessions.client()) {
+            return self.cancel(&revocation.to_string()).await;
+        }
         let known = *chain.height.borrow();
         for height in self.height + 1..=known {
             let full = match chain.block(height).await {
@@ -128,11 +134,7 @@ impl Subscriber {
                     let why = failed.map_or(format!("cannot read block {height}"), |_| {
                         USED_UP.to_owned()
                     });
-                    let why = format!("subscription was canceled (reason: {why})");
-                    for (id, _) in std::mem::take(&mut self.subscriptions).into_values() {
-                        send(&mut self.socket, &id, Err(RpcError::internal(&why))).await?;
-                    }
-                    break;
+                    return self.cancel(&why).await;
                 }
             };
             for event in Event::all(&full, &self.server.genesis) {
@@ -144,6 +146,14 @@ impl Subscriber {
             }
             self.height = height;
             self.account.shrink_to(0);
+        }
+        Ok(())
+    }
+
+    async fn cancel(&mut self, why: &str) -> Result<(), axum::Error> {
+        let why = format!("subscription was canceled (reason: {why})");
+        for (id, _) in std::mem::take(&mut self.subscriptions).into_values() {
+            send(&mut self.socket, &id, Err(RpcError::internal(&why))).await?;
         }
         Ok(())
     }

@@ -74,6 +74,7 @@ impl Client {
         loop {
             match reader.locate(&mut OrderLinks::new(self)).await {
                 Ok(()) if reader.reached.is_some() => return Ok(Decree(reader.next_decree() - 1)),
+                Ok(()) if self.revocation().is_some() => return Err(FollowError::Withheld),
                 Ok(()) => timer::sleep(SURVEY_EVERY).await,
                 Err(Missing::Gone { kept_from }) => reader.go_to(kept_from),
                 Err(Missing::Withheld) => return Err(FollowError::Withheld),

@@ -35,6 +35,7 @@ use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
 use super::quota_watch::{QuotaQuestion, QuotaReports, QuotaWatch};
 use super::read_ahead::Shares;
+use super::revocation::Revocation;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Ended, Read, ReadError, SentRead, SessionError, serve,
@@ -165,7 +166,8 @@ impl Client {
     /// learners.
     ///
     /// # Errors
-    /// [`ConnectError`]. [`ConnectError::Unreachable`] says which nodes did not answer, and why.
+    /// [`ConnectError`]. [`ConnectError::Unreachable`] says which nodes did not answer, and why,
+    /// or that admins have revoked this client.
     ///
     /// # Cancel safety
     /// A drop ends the client's thread and its links. The next call starts over.
@@ -412,6 +414,15 @@ impl Client {
     /// Why the cluster cannot append, if more nodes than may lie have lately said so.
     pub(crate) fn hindrance(&self) -> Option<Hindrance> {
         self.notices.hindrance(self.configuration().quorums().reply)
+    }
+
+    /// Some while more nodes than may lie say that this client is revoked.
+    pub(crate) fn revocation(&self) -> Option<Revocation> {
+        self.notices.revocation()
+    }
+
+    pub(crate) async fn until_revoked(&self) -> Revocation {
+        self.notices.until_revoked().await
     }
 
     /// Lets the cluster order a question, in a session that all such questions share.

@@ -37,8 +37,10 @@ pub enum FollowError {
         "the cursor is of another cluster; one that was restored from a backup without the order has a new order, so begin again; after a second restore, go back to a cursor within the backup"
     )]
     OtherCluster,
-    /// Admins have withheld the order from this client.
-    #[error("this client may not read the order; admins can add it again without `--no-order`")]
+    /// Admins have withheld the order from this client, or have revoked or replaced its keys.
+    #[error(
+        "this client may not read the order: admins have revoked or replaced its keys, or have added it with `--no-order`"
+    )]
     Withheld,
 }
 

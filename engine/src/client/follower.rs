@@ -254,6 +254,9 @@ impl Follower<'_> {
     async fn read_once(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
         loop {
             match self.following.read(!self.seeks_oldest).await {
+                Ok(decrees) if decrees.is_empty() && self.following.is_revoked() => {
+                    return Err(FollowError::Withheld);
+                }
                 Ok(decrees) => {
                     self.seeks_oldest &= decrees.is_empty();
                     return Ok(decrees);

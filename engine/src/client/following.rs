@@ -73,6 +73,10 @@ impl<'a> Following<'a> {
         self.reader.fetcher.held_bytes() + bodies
     }
 
+    pub fn is_revoked(&self) -> bool {
+        self.client.revocation().is_some()
+    }
+
     /// The next decrees. After some seconds without any it returns none. See [`Reader::read`].
     pub async fn read(&mut self, is_patient: bool) -> Result<Vec<ExecutedDecree>, Missing> {
         if let Some(delivered_at) = self.delivered_at.take()
@@ -86,7 +90,11 @@ impl<'a> Following<'a> {
             None => self.ask(is_patient).await?,
         };
         self.share.take_if(|_| !self.reader.is_behind());
-        self.wait.on_read(&self.reader, !decrees.is_empty());
+        if self.is_revoked() {
+            self.wait = LongWait::default();
+        } else {
+            self.wait.on_read(&self.reader, !decrees.is_empty());
+        }
         Ok(decrees)
     }
 

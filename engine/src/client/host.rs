@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use twostep_crypto::Identity;
+use twostep_net::__private::tells_of_revocation;
 use twostep_net::pool::Pool;
 use twostep_net::{
     Address, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError,
@@ -24,6 +25,7 @@ use twostep_net::{
 };
 
 use super::epochs::{Cluster, NodeKeys, change_links, dial};
+use super::revocation::Revocation;
 use super::silence::Silence;
 use super::{
     CallOutcome, ClientCore, ClientEffects, ClientSetup, OpenError, ReadOutcome, SessionHandle,
@@ -77,6 +79,7 @@ pub struct ClientTurn<'a> {
     /// Whether any node has sent a message. A node that has too many links refuses one only after
     /// its handshake.
     pub(super) is_admitted: bool,
+    pub(super) revocation: Option<Revocation>,
 }
 
 impl ClientTurn<'_> {
@@ -267,6 +270,7 @@ impl ClientLoop {
             asks_at: Time(0),
             is_news: false,
             is_admitted: false,
+            told_revoked: NodeSet::EMPTY,
         };
         (&mut self.reactor, host)
     }
@@ -299,6 +303,8 @@ struct ClientHost<'a> {
     is_news: bool,
     dialled: NodeSet,
     is_admitted: bool,
+    /// The nodes that have said, since their last link came up, that this client is revoked.
+    told_revoked: NodeSet,
 }
 
 impl ClientHost<'_> {
@@ -348,6 +354,8 @@ impl ClientHost<'_> {
         let identity = Arc::clone(self.identity);
         let before = std::mem::replace(self.cluster, next.clone());
         self.is_news = true;
+        // Other nodes may have these numbers now. The present ones say it again at the next attempt.
+        self.told_revoked = NodeSet::EMPTY;
         self.discovery.enter(configuration, next.nodes.clone());
         let entered = self.core.enter(Arc::clone(configuration), identity, now);
         if let Err(error) = entered {
@@ -418,6 +426,7 @@ impl Service for ClientHost<'_> {
     fn link_up(&mut self, _net: &mut Net, _link: LinkId, party: Party) {
         if let Party::Node(node) = party {
             self.core.link_up(node);
+            self.told_revoked.remove(node);
         }
     }
 
@@ -427,6 +436,12 @@ impl Service for ClientHost<'_> {
             && matches!(refused.reason, Refusal::UnknownKey | Refusal::WrongParty)
         {
             self.discovery.hurry(self.time(net.now()));
+        }
+        if let RemoteEnd::Proved(Party::Node(node)) | RemoteEnd::Dialled(Party::Node(node)) = end
+            && tells_of_revocation(why)
+            && net.link_to(node).is_none()
+        {
+            self.told_revoked.insert(node);
         }
         let RemoteEnd::Proved(Party::Node(node)) = end else {
             return;
@@ -444,13 +459,17 @@ impl Service for ClientHost<'_> {
             self.core.set_clock(clock, now);
         }
         self.discover(net, now);
+        let f = self.cluster.configuration.f();
+        let revocation = Revocation::of(self.told_revoked, f, self.core.reachable());
         self.application.turn(&mut ClientTurn {
             core: self.core,
             now,
             net,
             is_admitted: self.is_admitted,
+            revocation,
         });
-        if self.silence.is_too_long(self.core.unresolved() > 0, now) {
+        let awaits_answers = self.core.unresolved() > 0 && revocation.is_none();
+        if self.silence.is_too_long(awaits_answers, now) {
             tracing::warn!("no node answers: connecting to all of them again");
             for node in self.core.links().iter() {
                 if let Some(link) = net.link_to(node) {

@@ -61,6 +61,7 @@ mod read_ahead;
 mod reads;
 mod receipts;
 mod repeats;
+pub(crate) mod revocation;
 pub(crate) mod saved_state;
 mod sender;
 mod sent_bundles;
@@ -134,7 +135,8 @@ pub enum Rejection {
     #[error("the session has executed another operation under this number")]
     SeqReused,
     /// The cluster has dropped the session. It also does that to refuse an operation of a client that
-    /// is read-only, or whose [quota is full](Client::is_quota_full).
+    /// is read-only, or whose [quota is full](Client::is_quota_full). A [`Client`] also gives this for
+    /// what it has not sent, while f+1 nodes say that its keys are revoked or replaced.
     #[error(
         "this client is read-only or revoked, or its quota is full, or the cluster dropped the session by age or to make room. If a new session fails too, ask an admin whether this client may write"
     )]

@@ -1,5 +1,5 @@
-//! What nodes have told this client unasked: that the leader slows it (`engine/docs/gate.md`, "Usage"), or
-//! that the cluster cannot append.
+//! What nodes have told this client unasked: that the leader slows it (`engine/docs/gate.md`, "Usage"),
+//! that the cluster cannot append, or that the client is revoked.
 //!
 //! Notices only explain a call that has failed. They decide no outcome.
 
@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
+use super::revocation::Revocation;
 use crate::disk::lock;
 use crate::equal_answers::EqualAnswers;
 use crate::hindrance::Hindrance;
@@ -26,6 +29,7 @@ const WARN_AGAIN_AFTER: Duration = Duration::from_secs(60);
 pub(super) struct Notices {
     throttled: Mutex<BTreeMap<NodeId, Instant>>,
     hindrances: Mutex<EqualAnswers<(Hindrance, Instant)>>,
+    revocation: watch::Sender<Option<Revocation>>,
 }
 
 impl Notices {
@@ -44,6 +48,24 @@ impl Notices {
             return false;
         }
         true
+    }
+
+    pub fn set_revocation(&self, revocation: Option<Revocation>) {
+        match (self.revocation.send_replace(revocation), revocation) {
+            (None, Some(revocation)) => tracing::warn!("{revocation}"),
+            (Some(_), None) => tracing::info!("the nodes list this client again"),
+            _ => {}
+        }
+    }
+
+    pub fn revocation(&self) -> Option<Revocation> {
+        *self.revocation.borrow()
+    }
+
+    pub async fn until_revoked(&self) -> Revocation {
+        let mut told = self.revocation.subscribe();
+        let told = told.wait_for(Option::is_some).await.map(|it| *it);
+        told.ok().flatten().expect("`self` keeps the sender")
     }
 
     pub fn is_throttled_by(&self, node: NodeId) -> bool {

@@ -147,6 +147,9 @@ impl<'a> PageReads<'a> {
         freshness: Freshness,
     ) -> Result<(Decree, Option<Page>), FollowError> {
         loop {
+            if self.client.revocation().is_some() {
+                return Err(FollowError::Withheld);
+            }
             if let Some(pause) = &mut self.pause {
                 pause.await;
                 self.pause = None;

@@ -16,6 +16,7 @@ use super::notices::Notices;
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::pipelines::{NewPipeline, Pipelines};
 use super::quota_watch::{QuotaQuestion, QuotaWatch};
+use super::revocation::Revocation;
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
@@ -61,12 +62,7 @@ impl ClientOptions {
 pub enum ConnectError {
     #[error(transparent)]
     Net(#[from] NetError),
-    #[error(
-        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, no address in this \
-         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one. \
-         After a restore, run `twostep join FOLDER --cluster FILE` with the new cluster file",
-        listed(.0)
-    )]
+    #[error("{}", why_unreachable(.0))]
     Unreachable(Vec<(NodeId, String)>),
     #[error("cannot start a thread for the client's loop: {0}")]
     Thread(std::io::Error),
@@ -74,12 +70,20 @@ pub enum ConnectError {
     Stopped,
 }
 
-fn listed(missing: &[(NodeId, String)]) -> String {
+fn why_unreachable(missing: &[(NodeId, String)]) -> String {
+    if let Some(revocation) = Revocation::among(missing) {
+        return revocation.to_string();
+    }
     let lines: Vec<String> = missing
         .iter()
         .map(|(node, why)| format!("node {node}: {why}"))
         .collect();
-    lines.join("; ")
+    format!(
+        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, no address in this \
+         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one. \
+         After a restore, run `twostep join FOLDER --cluster FILE` with the new cluster file",
+        lines.join("; ")
+    )
 }
 
 /// A call that the cluster executed, exactly once.
@@ -280,6 +284,7 @@ pub(super) fn serve(
         pipelines: Pipelines::new(client.waker()),
         quota,
         notices,
+        revocation: None,
         clusters,
         stopped: false,
     };
@@ -303,6 +308,7 @@ struct ClientService {
     pipelines: Pipelines,
     quota: QuotaWatch,
     notices: Arc<Notices>,
+    revocation: Option<Revocation>,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
 }
@@ -315,6 +321,12 @@ impl Application for ClientService {
         token: u64,
         result: Result<SessionId, OpenError>,
     ) {
+        let result = result.map_err(|why| match why {
+            OpenError::Busy | OpenError::Unknown if self.revocation.is_some() => {
+                Rejection::SessionLapsed.into()
+            }
+            why => why,
+        });
         if !self
             .pipelines
             .tell(token, |pipeline| pipeline.on_opened(session, result))
@@ -324,6 +336,13 @@ impl Application for ClientService {
     }
 
     fn done(&mut self, _: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
+        let outcome = match outcome {
+            // Both mean that it never runs, but a retry would not help.
+            CallOutcome::Busy { .. } if self.revocation.is_some() => {
+                CallOutcome::Rejected(Rejection::SessionLapsed)
+            }
+            outcome => outcome,
+        };
         let is_told = self.pipelines.tell(token, |pipeline| {
             pipeline.on_done(token, outcome);
             if pipeline.refusal() == Some(Refusal::Quota) {
@@ -351,6 +370,10 @@ impl Application for ClientService {
 
     fn turn(&mut self, client: &mut ClientTurn<'_>) {
         self.connect(client);
+        if self.revocation != client.revocation && self.connecting.is_none() && !self.stopped {
+            self.revocation = client.revocation;
+            self.notices.set_revocation(self.revocation);
+        }
         self.order_questions.turn(client);
         self.gathering.end();
         while let Some(command) = self.commands.receive() {
@@ -367,6 +390,9 @@ impl Application for ClientService {
         self.pipelines.turn(client.core, client.now);
         for session in std::mem::take(&mut self.pending.orphans) {
             client.core.close_session(session, &mut self.pending);
+        }
+        if self.revocation.is_some() {
+            client.core.expire_calls();
         }
     }
 
@@ -405,7 +431,11 @@ impl ClientService {
         } else if report.is_closed() {
             self.stopped = true;
         } else if until <= client.now {
-            let _ = report.send(Err(ConnectError::Unreachable(client.unreachable())));
+            let mut missing = client.unreachable();
+            if let Some(revocation) = client.revocation {
+                revocation.mark(&mut missing);
+            }
+            let _ = report.send(Err(ConnectError::Unreachable(missing)));
             self.stopped = true;
         } else {
             self.connecting = Some((report, sender, until));
@@ -417,6 +447,9 @@ impl ClientService {
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
+            Command::AskQuota(question) if self.revocation.is_some() => {
+                let _ = question.answer.send(false);
+            }
             Command::AskQuota(question) => self.quota.ask(question),
             Command::MissingLinks(answer, _permit) => drop(answer.send(client.unreachable())),
             Command::Produce(new) => self.pipelines.start(*new),

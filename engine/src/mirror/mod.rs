@@ -205,6 +205,11 @@ impl<S: StateMachine> Mirror<S> {
         client: &Client,
         following: &mut Following<'_>,
     ) -> Result<(), MirrorError> {
+        if let Some(revocation) = client.revocation() {
+            self.handle.waits(&revocation.to_string());
+            tokio::time::sleep(RETRY_AFTER).await;
+            return Ok(());
+        }
         let read = following.read(true).await;
         self.handle.on_survey(&following.reader);
         let decrees = match read {

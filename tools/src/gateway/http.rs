@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use twostep_adapters::__private::{HttpService, PositionEvents};
-use twostep_engine::__private::BearerToken;
+use twostep_engine::__private::{BearerToken, Revocation};
 use twostep_engine::{ClientFolder, SessionPool};
 
 use super::positions::Positions;
@@ -47,9 +47,9 @@ impl Http {
         self.announce();
     }
 
-    /// Requests get 503, but scripts that wait for `READY` keep waiting.
-    pub fn on_refused(&self) {
-        self.service.on_unreachable();
+    /// Requests get an answer, but scripts that wait for `READY` keep waiting.
+    pub fn on_refused(&self, revocation: Option<Revocation>) {
+        self.service.on_refused(revocation);
     }
 
     #[cfg_attr(

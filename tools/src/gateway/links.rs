@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
-use twostep_engine::__private::{Rule, missing_links, report_missing_link};
+use twostep_engine::__private::{Rule, missing_links, report_missing_link, revocation};
 use twostep_engine::client::{Client, SessionPool};
 use twostep_engine::types::NodeId;
 
@@ -25,6 +25,11 @@ pub async fn watch(sessions: Weak<SessionPool>) {
         let Some(sessions) = sessions.upgrade() else {
             return;
         };
+        // The client has logged that, and no route is at fault.
+        if revocation(sessions.client()).is_some() {
+            looks.clear();
+            continue;
+        }
         let missing = BTreeMap::from_iter(missing_links(sessions.client()).await);
         for (node, count) in looks.extract_if(.., |node, _| !missing.contains_key(node)) {
             if count >= LOOKS_MIN {

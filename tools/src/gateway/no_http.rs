@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use tokio::net::TcpListener;
-use twostep_engine::__private::BearerToken;
+use twostep_engine::__private::{BearerToken, Revocation};
 use twostep_engine::{ClientFolder, SessionPool};
 
 use super::positions::Positions;
@@ -26,7 +26,7 @@ impl Http {
         match *self {}
     }
 
-    pub fn on_refused(&self) {
+    pub fn on_refused(&self, _: Option<Revocation>) {
         match *self {}
     }
 

@@ -169,6 +169,17 @@ impl ClientCore {
         }
     }
 
+    /// The next flush ends all calls as at their deadlines, and sends none of them.
+    pub(in crate::client) fn expire_calls(&mut self) {
+        for session in &mut self.sessions {
+            for place in session.in_order(session.active) {
+                let call = &mut session.calls[place];
+                call.deadline = call.begun;
+                self.sweep_at = Some(Time(0));
+            }
+        }
+    }
+
     /// Makes all sent calls due.
     pub(super) fn retransmit_all(&mut self, now: Time) {
         self.retransmit_where(now, |_| true);
