@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -18,7 +18,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use twostep_engine::__private::{BearerToken, Revocation, missing_links, revocation};
+use twostep_engine::__private::{
+    Admission, BearerToken, BearerTokens, Revocation, missing_links, revocation,
+};
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
@@ -38,7 +40,7 @@ const REVOKED: &str = "revoked";
 
 /// The HTTP side of a gateway or a mirror. It answers whether or not the cluster does.
 pub struct HttpService {
-    token: Option<BearerToken>,
+    tokens: Option<BearerTokens>,
     cluster: watch::Sender<Cluster>,
     /// None unless the cluster is known to make blocks.
     pub(crate) chain: watch::Sender<Option<ChainHealth>>,
@@ -57,10 +59,10 @@ enum Cluster {
 }
 
 impl HttpService {
-    /// With a `token`, each route that reads or appends demands it.
-    pub fn new(token: Option<BearerToken>) -> Arc<HttpService> {
+    /// With `tokens`, each route that reads or appends demands one.
+    pub fn new(tokens: Option<BearerTokens>) -> Arc<HttpService> {
         Arc::new(HttpService {
-            token,
+            tokens,
             cluster: watch::Sender::new(Cluster::Sought),
             chain: watch::Sender::new(None),
             metrics: Arc::default(),
@@ -195,13 +197,16 @@ impl HttpService {
         self.order()?.newest.recent().await
     }
 
-    fn is_authorized(&self, headers: &HeaderMap) -> bool {
-        let shown = || {
-            headers
+    /// Without tokens, a request needs no admission.
+    fn admit(&self, headers: &HeaderMap) -> Result<Option<Admission>, Problem> {
+        let admit = |tokens: &BearerTokens| {
+            let admission = headers
                 .get(AUTHORIZATION)
-                .map_or(&[][..], HeaderValue::as_bytes)
+                .and_then(|it| tokens.admit(it.as_bytes()));
+            admission
+                .ok_or_else(|| Problem(StatusCode::UNAUTHORIZED, BearerToken::DEMAND.to_owned()))
         };
-        self.token.as_ref().is_none_or(|token| token.is_in(shown()))
+        self.tokens.as_ref().map(admit).transpose()
     }
 
     fn finish(&self, route: &'static str, exchange: &Exchange, response: Response) -> Response {
@@ -212,11 +217,15 @@ impl HttpService {
         response
     }
 
-    async fn answer(&self, request: Request) -> Response {
-        // A browser asks with OPTIONS whether it may send the token.
-        if request.method() != Method::OPTIONS && !self.is_authorized(request.headers()) {
-            let refusal = Problem(StatusCode::UNAUTHORIZED, BearerToken::DEMAND.to_owned());
-            return ([(WWW_AUTHENTICATE, "Bearer")], refusal).into_response();
+    async fn answer(&self, mut request: Request) -> Response {
+        match self.admit(request.headers()) {
+            // Streams and WebSockets end when it is withdrawn.
+            Ok(Some(admission)) => drop(request.extensions_mut().insert(admission)),
+            // A browser asks with OPTIONS whether it may send the token.
+            Err(refusal) if request.method() != Method::OPTIONS => {
+                return ([(WWW_AUTHENTICATE, "Bearer")], refusal).into_response();
+            }
+            _ => {}
         }
         let mut cluster = self.cluster.subscribe();
         let known = cluster
@@ -249,7 +258,7 @@ impl Handler for Front {
     async fn handle(&self, request: Request<Incoming>, exchange: &Exchange) -> Response {
         if request.method() == Method::POST
             && request.uri().path() == "/order"
-            && self.service.is_authorized(request.headers())
+            && self.service.admit(request.headers()).is_ok()
             && let Some(order) = self.service.order()
             && revocation(order.sessions.client()).is_none()
         {

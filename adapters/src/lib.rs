@@ -22,6 +22,19 @@ pub mod __private {
     pub use crate::order::position_events::PositionEvents;
     #[cfg(feature = "http")]
     pub use crate::rpc::health::watch_chain;
+
+    /// [`serve`](crate::redis::serve) with passwords that may change.
+    ///
+    /// # Cancel safety
+    /// The same.
+    #[cfg(feature = "redis")]
+    pub async fn serve_redis(
+        listener: tokio::net::TcpListener,
+        sessions: std::sync::Arc<twostep_engine::SessionPool>,
+        passwords: Option<twostep_engine::__private::Secrets>,
+    ) {
+        crate::redis::serve_with(listener, sessions, passwords).await;
+    }
 }
 #[cfg(feature = "abci")]
 pub mod abci;

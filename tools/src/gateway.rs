@@ -23,7 +23,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use twostep_engine::__private::{BearerToken, MachineKind, Revocation, drain};
+use twostep_engine::__private::{
+    BearerToken, MachineKind, Revocation, SecretFile, SecretKind, Secrets, drain,
+};
 use twostep_engine::client::{Client, ClientOptions, ConnectError, SessionPool};
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
@@ -53,15 +55,16 @@ pub struct GatewayArgs {
     /// Serve the key-value store to Redis clients at this address, such as 127.0.0.1:6379
     #[arg(long, value_name = "ADDR", group = "listen")]
     redis: Option<SocketAddr>,
-    /// A file that contains the password that Redis clients must send
+    /// A file that contains the password that Redis clients must send. Empty lines separate several
+    /// passwords. The gateway reads the file again when it changes
     #[arg(long, value_name = "FILE", requires = "redis")]
     redis_password_file: Option<PathBuf>,
     /// Serve the HTTP API (/order) at this address, such as 127.0.0.1:26657. A binary with the
     /// `abci` feature also serves CometBFT's RPC there
     #[arg(long, value_name = "ADDR", group = "listen")]
     http: Option<SocketAddr>,
-    /// A file that contains the bearer token that HTTP clients must send. Health probes and
-    /// /metrics need no token
+    /// A file that contains the bearer token that HTTP clients must send, or one on each line. The
+    /// gateway reads the file again when it changes. Health probes and /metrics need no token
     #[arg(long, value_name = "FILE", requires = "http", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
     /// The format of server-sent `position` events. Change it only for an old consumer that ignores
@@ -142,7 +145,7 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
     let password = args
         .redis_password_file
         .as_deref()
-        .map(read_password)
+        .map(follow_passwords)
         .transpose()?;
     let redis = args
         .redis
@@ -205,7 +208,7 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
                 tokio::spawn(refuse_redis(listener, format!("-ERR {why}\r\n")));
             }
             #[cfg(feature = "redis")]
-            Ok(()) => drop(tokio::spawn(twostep_adapters::redis::serve(
+            Ok(()) => drop(tokio::spawn(twostep_adapters::__private::serve_redis(
                 listener,
                 Arc::clone(&sessions),
                 password,
@@ -288,12 +291,7 @@ fn listen(address: SocketAddr, has_secret: bool) -> Result<TcpListener> {
     listener.with_context(|| format!("cannot listen at {address}"))
 }
 
-fn read_password(path: &Path) -> Result<Vec<u8>> {
-    let text = twostep_engine::node::file::read(path)?;
-    ensure!(
-        !text.trim().is_empty(),
-        "{}: expected a password, found an empty file",
-        path.display()
-    );
-    Ok(text.trim().into())
+fn follow_passwords(path: &Path) -> Result<Secrets> {
+    let file = SecretFile::read(path, SecretKind::Password)?;
+    Ok(Secrets::following(file)?)
 }

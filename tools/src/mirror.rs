@@ -40,7 +40,8 @@ pub struct MirrorArgs {
     /// the state through /query
     #[arg(long, value_name = "ADDR")]
     ops: Option<SocketAddr>,
-    /// A file that contains the bearer token required for /query
+    /// A file that contains the bearer token required for /query, or one on each line. The mirror
+    /// reads the file again when it changes
     #[arg(long, value_name = "FILE", requires = "ops", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
     /// Use the ABCI application at this address instead of the key-value store: tcp://HOST:PORT or

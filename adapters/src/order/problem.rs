@@ -47,6 +47,11 @@ impl Problem {
         Problem(StatusCode::FORBIDDEN, revocation.to_string())
     }
 
+    pub fn withdrawn() -> Problem {
+        let why = "this token was withdrawn; connect again with a present one";
+        Problem(StatusCode::UNAUTHORIZED, why.to_owned())
+    }
+
     pub fn ending() -> Problem {
         Problem::unavailable("this gateway ends; connect again")
     }

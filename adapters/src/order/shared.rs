@@ -3,11 +3,12 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::future::{Either, select};
+use futures_util::FutureExt;
+use futures_util::future::select;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 use twostep_engine::__private::consumers::CommitJoiner;
-use twostep_engine::__private::until_revoked;
+use twostep_engine::__private::{Admission, until_revoked};
 use twostep_engine::client::SessionPool;
 
 use super::ends::Ends;
@@ -66,14 +67,14 @@ impl Order {
         })
     }
 
-    /// Waits until a stream must end, because the gateway ends or is revoked.
-    pub(super) async fn interruption(&self) -> Problem {
+    /// Waits until a stream with this admission must end, and returns why.
+    pub(super) async fn interruption(&self, admission: Option<Admission>) -> Problem {
         let mut is_ending = self.is_ending.subscribe();
-        let ends = pin!(async { drop(is_ending.wait_for(|ends| *ends).await) });
-        match select(ends, pin!(until_revoked(self.sessions.client()))).await {
-            Either::Left(_) => Problem::ending(),
-            Either::Right((revocation, _)) => Problem::revoked(revocation),
-        }
+        let ends = pin!(is_ending.wait_for(|ends| *ends).map(|_| Problem::ending()));
+        let revoked = pin!(until_revoked(self.sessions.client()).map(Problem::revoked));
+        let withdrawn = pin!(Admission::withdrawal(admission).map(|()| Problem::withdrawn()));
+        let refused = select(revoked, withdrawn).map(|first| first.factor_first().0);
+        select(ends, refused).await.factor_first().0
     }
 
     pub(super) async fn turn_for_large_read(&self) -> Result<SemaphorePermit<'_>, Problem> {

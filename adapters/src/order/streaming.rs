@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::{Either, select};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
+use twostep_engine::__private::Admission;
 use twostep_engine::Cursor;
 
 use super::outlet::{Outlet, last_line};
@@ -28,6 +29,7 @@ pub(super) async fn stream(
     Query(parameters): Query<Vec<(String, String)>>,
     positions: Option<Extension<PositionEvents>>,
     exchange: Option<Extension<Exchange>>,
+    admission: Option<Extension<Admission>>,
     headers: HeaderMap,
 ) -> Response {
     let Extension(positions) = positions.unwrap_or_default();
@@ -37,6 +39,7 @@ pub(super) async fn stream(
             Wish::of_stream(&parameters, &headers, positions)?,
             last_event_id(&headers),
             exchange.map(|it| it.0),
+            admission.map(|it| it.0),
         )
         .await
     };
@@ -49,9 +52,17 @@ pub(super) async fn page(
     State(order): State<Arc<Order>>,
     Query(parameters): Query<Vec<(String, String)>>,
     exchange: Option<Extension<Exchange>>,
+    admission: Option<Extension<Admission>>,
 ) -> Result<Response, Problem> {
     let wish = Wish::of_page(&parameters)?;
-    begin(order, wish, None, exchange.map(|it| it.0)).await
+    begin(
+        order,
+        wish,
+        None,
+        exchange.map(|it| it.0),
+        admission.map(|it| it.0),
+    )
+    .await
 }
 
 /// A client of events gives up at any status but 200. So it gets that one while a retry may help.
@@ -86,6 +97,7 @@ async fn begin(
     wish: Wish,
     id: Option<Cursor>,
     exchange: Option<Exchange>,
+    admission: Option<Admission>,
 ) -> Result<Response, Problem> {
     let full = || {
         Problem::unavailable(format!(
@@ -103,7 +115,7 @@ async fn begin(
     tokio::spawn(async move {
         order.metrics.streams.inc();
         select(
-            pin!(run(&order, &wish, report, &outlet)),
+            pin!(run(&order, &wish, admission, report, &outlet)),
             pin!(outlet.closed()),
         )
         .await;
@@ -130,10 +142,11 @@ async fn begin(
 async fn run(
     order: &Order,
     wish: &Wish,
+    admission: Option<Admission>,
     report: oneshot::Sender<Result<bool, Problem>>,
     outlet: &Outlet,
 ) {
-    let mut interruption = pin!(order.interruption());
+    let mut interruption = pin!(order.interruption(admission));
     let opened = match select(pin!(Stream::open(order, wish, outlet)), &mut interruption).await {
         Either::Left((opened, _)) => opened,
         Either::Right((problem, _)) => Err(problem),

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use constant_time_eq::constant_time_eq;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use twostep_engine::__private::{Admission, Secrets};
 use twostep_engine::client::SessionPool;
 
 use super::introspection::{self, REDIS_VERSION, unknown_subcommand};
@@ -39,17 +39,17 @@ pub struct Shared {
     optimist: Arc<Optimist>,
     scripts: Scripts,
     cursors: Cursors,
-    password: Option<Vec<u8>>,
+    passwords: Option<Secrets>,
     pub connections: Arc<Semaphore>,
 }
 
 impl Shared {
-    pub fn new(sessions: Arc<SessionPool>, password: Option<Vec<u8>>) -> Shared {
+    pub fn new(sessions: Arc<SessionPool>, passwords: Option<Secrets>) -> Shared {
         Shared {
             optimist: Arc::new(Optimist::new(Store::new(sessions))),
             scripts: Scripts::default(),
             cursors: Cursors::default(),
-            password,
+            passwords,
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
     }
@@ -71,7 +71,7 @@ pub struct Connection {
 struct State {
     version: Version,
     name: Option<Vec<u8>>,
-    has_authenticated: bool,
+    admission: Option<Admission>,
     transaction: Transaction,
 }
 
@@ -170,6 +170,12 @@ impl Connection {
         if matches!(name, "post" | "host:") {
             // A web page can make a browser send this, with commands in the body.
             return Ok(false);
+        }
+        let withdrawn = self.state.admission.take_if(|it| it.is_withdrawn());
+        if withdrawn.is_some() && !matches!(name, "auth" | "hello") {
+            // A pool sends its new password only on a new connection.
+            let why = "this password was withdrawn; connect again with a present one";
+            return Ok(self.end_with(Reply::coded("NOAUTH", why)));
         }
         let work = if let Err(error) = self.admit(name, &command) {
             if self.state.transaction.is_open() {
@@ -290,7 +296,7 @@ impl Connection {
                 scan::remove_all(store).await?;
             }
             ("hello", _) => return self.hello(arguments),
-            ("auth", [_]) if shared.password.is_none() => {
+            ("auth", [_]) if shared.passwords.is_none() => {
                 return Err(Reply::error(
                     "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
                 ));
@@ -369,20 +375,19 @@ impl Connection {
     }
 
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Reply> {
-        let expected = self.shared.password.as_ref();
-        if user != b"default"
-            || expected.is_some_and(|expected| !constant_time_eq(expected, password))
-        {
+        let passwords = self.shared.passwords.as_ref();
+        let admission = passwords.and_then(|all| all.admit(password));
+        if user != b"default" || passwords.is_some() && admission.is_none() {
             return Err(Reply::Error(
                 "WRONGPASS invalid username-password pair or user is disabled.".to_owned(),
             ));
         }
-        self.state.has_authenticated = true;
+        self.state.admission = admission;
         Ok(())
     }
 
     fn is_known(&self) -> bool {
-        self.state.has_authenticated || self.shared.password.is_none()
+        self.state.admission.is_some() || self.shared.passwords.is_none()
     }
 
     fn check_authenticated(&self) -> Result<(), Reply> {

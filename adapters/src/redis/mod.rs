@@ -42,6 +42,7 @@ use tracing::{debug, warn};
 
 use self::connection::{Connection, Shared};
 use crate::peer::{OpenPeer, find_slot, on_accept_error};
+use twostep_engine::__private::Secrets;
 use twostep_engine::client::SessionPool;
 
 /// Serves clients for ever. With a `password`, they must send it first.
@@ -49,7 +50,16 @@ use twostep_engine::client::SessionPool;
 /// # Cancel safety
 /// A drop closes the listener. Tasks of the runtime continue to serve the open connections.
 pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: Option<Vec<u8>>) {
-    let shared = Arc::new(Shared::new(sessions, password));
+    serve_with(listener, sessions, password.as_deref().map(Secrets::fixed)).await;
+}
+
+/// The same with passwords that may change.
+pub(crate) async fn serve_with(
+    listener: TcpListener,
+    sessions: Arc<SessionPool>,
+    passwords: Option<Secrets>,
+) {
+    let shared = Arc::new(Shared::new(sessions, passwords));
     for id in 1..i64::MAX {
         match listener.accept().await {
             Ok((stream, address)) => {

@@ -23,6 +23,7 @@ mod websocket;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,10 +34,12 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use futures_util::future::select;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
+use twostep_engine::__private::Admission;
 use twostep_engine::configuration::Configuration;
 
 use self::methods::Server;
@@ -200,6 +203,7 @@ async fn respond_to_batch(server: &Server, batch: Vec<Value>) -> Response {
 async fn on_upgrade(
     State(server): State<Arc<Server>>,
     exchange: Option<Extension<Exchange>>,
+    admission: Option<Extension<Admission>>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
     let account = exchange.map(|it| it.account()).unwrap_or_default();
@@ -207,5 +211,12 @@ async fn on_upgrade(
         .max_message_size(MESSAGE_BYTES_MAX)
         .max_frame_size(MESSAGE_BYTES_MAX)
         .read_buffer_size(4096);
-    upgrade.on_upgrade(|socket| websocket::serve(socket, server, account))
+    upgrade.on_upgrade(async |socket| {
+        let withdrawal = Admission::withdrawal(admission.map(|it| it.0));
+        select(
+            pin!(withdrawal),
+            pin!(websocket::serve(socket, server, account)),
+        )
+        .await;
+    })
 }

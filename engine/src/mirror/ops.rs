@@ -45,11 +45,12 @@ impl<S: StateMachine + 'static> MirrorHandle<S> {
         address: SocketAddr,
         token: Option<BearerToken>,
     ) -> anyhow::Result<SocketAddr> {
+        let tokens = token.map(BearerToken::follow).transpose()?;
         let query = async move |mirror, headers: HeaderMap, question| {
             let shown = headers
                 .get(AUTHORIZATION)
                 .map_or(&[][..], HeaderValue::as_bytes);
-            if token.is_none_or(|token| token.is_in(shown)) {
+            if tokens.is_none_or(|tokens| tokens.admit(shown).is_some()) {
                 return query::<S>(mirror, &headers, question).await;
             }
             let why = format!("{}\n", BearerToken::DEMAND);

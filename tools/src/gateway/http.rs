@@ -33,7 +33,8 @@ impl Http {
             Positions::Empty => PositionEvents::Empty,
             Positions::Off => PositionEvents::Off,
         };
-        let (service, address) = (HttpService::new(token), listener.local_addr()?);
+        let tokens = token.map(BearerToken::follow).transpose()?;
+        let (service, address) = (HttpService::new(tokens), listener.local_addr()?);
         Ok(Http {
             server: Arc::clone(&service).spawn(listener, positions, connections)?,
             service,

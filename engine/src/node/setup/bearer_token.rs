@@ -1,48 +1,46 @@
 //! The secret that HTTP clients show in the header `Authorization`.
 
-use std::fmt;
+use std::io;
 use std::path::Path;
 
-use twostep_crypto::{Context, digest_unscoped};
+use super::file::FileError;
+use super::secret_file::{SecretFile, SecretKind};
+use super::secrets::{Admission, Secrets};
 
-use super::file::{self, FileError};
+/// A file of tokens, as it was at the start.
+#[derive(Clone, Debug)]
+pub struct BearerToken(SecretFile);
 
+/// The tokens that a server takes now.
 #[derive(Clone)]
-pub struct BearerToken(String);
+pub struct BearerTokens(Secrets);
 
 impl BearerToken {
     pub const DEMAND: &str =
         "expected the header `Authorization: Bearer TOKEN`, with the token of --http-token-file";
 
     /// # Errors
-    /// Unless the file has one word of visible ASCII.
+    /// Unless the file has one word of visible ASCII on each line.
     pub fn read(path: &Path) -> Result<BearerToken, FileError> {
-        let text = file::read(path)?;
-        let token = text.trim();
-        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let what =
-                "expected one token of visible ASCII characters; `openssl rand -hex 32` makes one";
-            return Err(FileError::whole(path, what));
-        }
-        Ok(BearerToken(token.to_owned()))
+        SecretFile::read(path, SecretKind::Token).map(BearerToken)
     }
 
+    /// A client shows the first token of its file.
     pub fn header(&self) -> String {
-        format!("Bearer {}", self.0)
+        format!("Bearer {}", self.0.secrets[0])
     }
 
-    /// It compares digests, so its time tells nothing about the token.
-    pub fn is_in(&self, header: &[u8]) -> bool {
-        let digest = |bytes| digest_unscoped(Context::Client, bytes);
-        header.split_at_checked(7).is_some_and(|(scheme, token)| {
-            scheme.eq_ignore_ascii_case(b"bearer ")
-                && digest(token.trim_ascii()) == digest(self.0.as_bytes())
-        })
+    /// # Errors
+    /// Those of [`Secrets::following`].
+    pub fn follow(self) -> io::Result<BearerTokens> {
+        Secrets::following(self.0).map(BearerTokens)
     }
 }
 
-impl fmt::Debug for BearerToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BearerToken(secret)")
+impl BearerTokens {
+    pub fn admit(&self, header: &[u8]) -> Option<Admission> {
+        let (scheme, token) = header.split_at_checked(7)?;
+        let is_bearer = scheme.eq_ignore_ascii_case(b"bearer ");
+        self.0.admit(token.trim_ascii()).filter(|_| is_bearer)
     }
 }

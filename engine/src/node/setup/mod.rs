@@ -20,6 +20,8 @@ pub(crate) mod migrated_file;
 pub(crate) mod order_only;
 pub(crate) mod own_client;
 pub mod remote_cluster;
+pub(crate) mod secret_file;
+pub(crate) mod secrets;
 pub mod settings;
 pub(crate) mod shared_machine;
 pub mod tunables;
