@@ -61,13 +61,17 @@ mod producer_state;
 mod proofs;
 mod quotas;
 mod recipes;
+#[cfg(feature = "redis")]
+mod redis_line;
 mod repair_rate;
 mod repeats;
 mod retention_command;
+mod revocations;
 mod safe_to_stop;
 mod salvages;
 mod scripts;
 mod scrubs;
+mod secrets;
 mod separate_learners;
 mod snapshots;
 mod stalls;
