@@ -8,18 +8,26 @@ from day import judge, report
 from day.history import (
     Alert,
     Append,
+    Change,
     Checkpoint,
+    Comparison,
     Content,
+    Cut,
+    Entry,
     Event,
+    Expulsion,
     Failure,
     History,
     Incident,
+    Interruption,
     Kind,
     Lag,
     Outage,
     Place,
     Reading,
     Sighting,
+    Signer,
+    Standstill,
 )
 from day.payloads import Payloads
 from day.readers import Consumer, CutOff, Replica
@@ -31,7 +39,12 @@ CONTENTS = [Content.of(b"x" * size) for size in range(100, 105)]
 CLIENTS = ["a1", "b2", "b2", "a1", "b2"]
 ORDER = [Sighting(PLACES[k], CLIENTS[k], CONTENTS[k], 1000 + k, 70 + k) for k in range(5)]
 # Each event lasts ten seconds.
-BEGINS = {kind: 100 + 20 * k for k, kind in enumerate(Kind)}
+BEGINS = {kind: 100 + 15 * k for k, kind in enumerate(Kind)}
+SIGNERS = [Signer("a0", "acme"), Signer("b0", "bolt"), Signer("c0", "cora")]
+ENTRIES = [
+    Entry(SIGNERS[::-1], True, ["eden is a member", "node 4 belongs to eden"]),
+    Entry(SIGNERS[1:2], False, ["client b2 (bolt/gateway) gets the keys k"]),
+]
 
 
 def right_history():
@@ -59,12 +72,15 @@ def right_history():
         ],
         readings=[
             Reading("replica", START, sightings=list(ORDER)),
-            Reading("peer", START, sightings=list(ORDER)),
+            Reading("peer", START, "bolt", sightings=list(ORDER)),
             Reading("consumer", START, checkpoints=[Checkpoint(PLACES[1], 71), Checkpoint(PLACES[4], 74)]),
             Reading("slow", PLACES[0], is_whole=False, sightings=[one._replace(stream_crc=9) for one in ORDER[1:3]]),
         ],
         events=[Event(kind, began, began + 10) for kind, began in BEGINS.items()],
         lags=[Lag("node 1", 10, 21, 3_000_000, 1_000_000)],
+        changes=[Change(3, SIGNERS, True, ("eden is a member",)), Change(4, SIGNERS[1:2], False, ("b2", "keys k"))],
+        entries={"acme": list(ENTRIES), "bolt": list(ENTRIES)},
+        comparisons=[Comparison(5, {"member acme"}, {"member acme"})],
         retention_s=60,
         expiries=[70, 180, 290],
     )
@@ -108,6 +124,19 @@ class Judge(unittest.TestCase):
         for order in [ORDER[1], ORDER[0], *ORDER[2:]], [ORDER[0], *ORDER]:
             self.history.readings = [Reading("replica", START, sightings=order)]
             self.breaks("one_order")
+
+    def test_a_newcomer_reads_the_same_order(self):
+        later = [one._replace(stream_crc=k) for k, one in enumerate(ORDER[3:])]
+        for sightings, crc, rules in (
+            (later, 1, []),
+            (later, ORDER[4].stream_crc, ["one_order"]),
+            (later[1:], 1, ["one_order"]),
+            (None, 1, ["one_order"]),
+        ):
+            if sightings:
+                self.history.readings.append(Reading("replica", PLACES[2], "eden", sightings=sightings))
+            self.history.readings.append(Reading("consumer", PLACES[2], "eden", checkpoints=[Checkpoint(PLACES[4], crc)]))
+            self.breaks(*rules)
 
     def test_readers_finish(self):
         self.history.readings[1].sightings.pop()
@@ -181,6 +210,88 @@ class Judge(unittest.TestCase):
             self.history.failures.append(Failure(5, organisation, "append", status, "", ""))
             self.breaks(*rules)
 
+    def test_an_interruption_excuses_only_the_calls_that_it_meets(self):
+        unknown = Failure(11, "acme", "append", 504, "", "", sent=9)
+        for failure, replaces_keys, rules in (
+            (unknown, False, []),
+            (unknown._replace(status=0, sent=12, at=13), False, []),
+            (unknown._replace(status=403), True, []),
+            (unknown._replace(status=403), False, ["no_request_fails"]),
+            (unknown._replace(status=403, reason="quota"), True, ["no_request_fails"]),
+            (unknown._replace(status=503, reason="throttled"), True, ["no_request_fails"]),
+            (unknown._replace(status=409), True, ["no_request_fails"]),
+            (unknown._replace(status=412, reason="fenced"), True, ["no_request_fails"]),
+            (unknown._replace(organisation="bolt"), True, ["no_request_fails"]),
+            (unknown._replace(at=9.9), True, ["no_request_fails"]),
+            (unknown._replace(sent=12.1, at=13), True, ["no_request_fails"]),
+        ):
+            self.history.interruptions.append(Interruption("acme", 10, 12, replaces_keys))
+            self.history.failures.append(failure)
+            self.breaks(*rules)
+        self.history.interruptions.append(Interruption("bolt", 0, 12, True))
+        self.history.appends[3].place = None
+        self.breaks("no_request_fails")
+
+    def test_only_a_restore_fences_producers(self):
+        for kind in Kind:
+            self.history.failures.append(Failure(BEGINS[kind] + 1, "acme", "append", 412, "fenced", ""))
+            self.breaks(*([] if kind == Kind.RESTORE else ["no_request_fails"]))
+        self.history.failures.append(Failure(BEGINS[Kind.RESTORE] + 1, "acme", "append", 412, "gap", ""))
+        self.breaks("no_request_fails")
+
+    def test_an_expulsion_excuses_only_that_member_from_then_on(self):
+        for organisation, at, rules in ("bolt", 11, []), ("bolt", 9, ["no_request_fails"]), ("acme", 11, ["no_request_fails"]):
+            self.history.expulsions.append(Expulsion("bolt", 10, 12))
+            self.history.failures.append(Failure(at, organisation, "append", 403, "", ""))
+            self.breaks(*rules)
+        for organisation, rules in ("bolt", []), ("cora", ["readers_finish", "no_consumer_is_cut_off", "no_request_fails"]):
+            self.history.expulsions.append(Expulsion(organisation, 10, 12))
+            self.history.readings[1].sightings.pop()
+            self.history.readings[1].cut_offs.append(Cut(11, "revoked"))
+            self.history.appends[3].place = None
+            self.breaks(*rules)
+
+    def test_the_expelled_stay_out(self):
+        def expel():
+            self.history.expulsions.append(Expulsion("bolt", 10, 12))
+            del self.history.readings[1].sightings[3:]
+
+        for place in PLACES[4], None:
+            expel()
+            self.history.appends[3] = replace(self.history.appends[3], due=13, place=place)
+            self.breaks("the_expelled_stay_out")
+        for read, rules in ([], []), ([ORDER[3]], ["the_expelled_stay_out"]):
+            expel()
+            self.history.appends[2].due = 13
+            self.history.readings[1].sightings += read
+            self.breaks(*rules)
+
+    def test_the_history_names_each_signer(self):
+        signed, alone = ENTRIES
+        for entries in (
+            [],
+            [signed],
+            [alone, signed],
+            [signed, alone, alone],
+            [signed._replace(signers=SIGNERS[:2]), alone],
+            [signed._replace(signers=[*SIGNERS, SIGNERS[0]]), alone],
+            [signed._replace(signers=[*SIGNERS[:2], Signer("c0", None)]), alone],
+            [signed._replace(signers=[*SIGNERS[:2], Signer("d0", "cora")]), alone],
+            [signed, alone._replace(is_signed=True)],
+            [signed, alone._replace(changes=["client a1 (acme/gateway) gets the keys k"])],
+        ):
+            self.history.entries = {"acme": entries, "bolt": entries}
+            self.breaks("the_history_names_each_signer")
+        self.history.entries["bolt"][0] = signed._replace(changes=signed.changes[:1])
+        self.breaks("the_history_names_each_signer")
+        self.history.entries.clear()
+        self.breaks("the_history_names_each_signer")
+
+    def test_the_cluster_knows_who_owns_what(self):
+        for found in set(), {"member acme", "member dune"}:
+            self.history.comparisons.append(Comparison(5, {"member acme"}, found))
+            self.breaks("the_cluster_knows_who_owns_what")
+
     def test_nobody_is_shut_out(self):
         self.history.punishments.append(Incident(5, "node 1 rations a client"))
         self.breaks("nobody_is_shut_out")
@@ -188,14 +299,24 @@ class Judge(unittest.TestCase):
         self.breaks("nobody_is_shut_out")
 
     def test_no_consumer_is_cut_off(self):
-        self.history.readings[3].cut_offs.append(Incident(5, "reset"))
+        self.history.readings[3].cut_offs.append(Cut(5, "reset"))
         self.breaks("no_consumer_is_cut_off")
+        for organisation, cut, rules in (
+            ("bolt", Cut(13, "", opened=1), []),
+            ("acme", Cut(13, "", opened=1), ["no_consumer_is_cut_off"]),
+            ("bolt", Cut(9, "", opened=1), ["no_consumer_is_cut_off"]),
+            ("bolt", Cut(14, "", opened=13), ["no_consumer_is_cut_off"]),
+        ):
+            self.history.interruptions.append(Interruption(organisation, 10, 12))
+            self.history.readings[1].cut_offs.append(cut)
+            self.breaks(*rules)
 
     def test_the_leader_stays(self):
-        for at in 5, BEGINS[Kind.OUTAGE] + 11, *(BEGINS[kind] + 1 for kind in (Kind.BURST, Kind.REPEAT, Kind.BACKUP, Kind.SLOW)):
+        calm = Kind.BURST, Kind.REPEAT, Kind.BACKUP, Kind.SLOW, Kind.ROTATION, Kind.RESTORE
+        for at in 5, BEGINS[Kind.OUTAGE] + 11, *(BEGINS[kind] + 1 for kind in calm):
             self.history.leader_changes.append(Incident(at, ""))
             self.breaks("the_leader_stays")
-        for kind in Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT:
+        for kind in Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.UPGRADE, Kind.ADMISSION, Kind.EXPULSION:
             self.history.leader_changes.append(Incident(BEGINS[kind] + 1, ""))
             self.breaks()
 
@@ -220,6 +341,26 @@ class Judge(unittest.TestCase):
         for count, rules in (2, ["no_false_alert"]), (3, []):
             self.history.alerts.append(Alert(75, "TwostepRestarting", 1, ""))
             self.history.outages += [Outage(1, 10, 11)] * count + [Outage(2, 10, 11)]
+            self.breaks(*rules)
+
+    def test_alerts_about_restarts_of_a_gateway_need_that_many(self):
+        for count, rules in (2, ["no_false_alert"]), (3, []):
+            self.history.alerts.append(Alert(75, "TwostepRestarting", None, "", "acme"))
+            self.history.interruptions += [Interruption("acme", 10, 11)] * count + [Interruption("bolt", 10, 11)]
+            self.breaks(*rules)
+
+    def test_alerts_about_a_restore_need_it_to_last(self):
+        for name, at, ended, rules in (
+            ("TwostepNoQuorum", 30, 25, []),
+            ("TwostepNoQuorum", 30, 19, ["no_false_alert"]),
+            ("TwostepNoQuorum", 50, 25, ["no_false_alert"]),
+            ("TwostepGatewayDown", 75, 70, []),
+            ("TwostepGatewayDown", 30, 25, ["no_false_alert"]),
+            ("TwostepDiskLost", 75, 70, ["no_false_alert"]),
+        ):
+            self.history.alerts.append(Alert(at, name, None, "", "acme"))
+            self.history.standstills.append(Standstill(10, ended))
+            self.history.interruptions.append(Interruption("acme", 10, ended))
             self.breaks(*rules)
 
     def test_health_tells_the_truth(self):

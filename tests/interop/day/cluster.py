@@ -1,9 +1,10 @@
-"""What the operators of four organisations do, by the words of the manual."""
+"""The directories, nodes and gateways of the organisations, run by the words of the manual."""
 
 import asyncio
 import secrets
 import shutil
 import signal
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from . import web
@@ -12,107 +13,144 @@ from .processes import Processes, eventually
 from .web import Endpoint
 
 ORGANISATIONS = ("acme", "bolt", "cora", "dune")
-NODES = range(len(ORGANISATIONS))
-# One for each node, and one for each organisation's gateways and commands.
-MACHINES = 2 * len(ORGANISATIONS)
+NEWCOMER = "eden"
+EVERYBODY = (*ORGANISATIONS, NEWCOMER)
+# One for its node, and one for its gateways and commands.
+MACHINES_PER_ORGANISATION = 2
 NODE_PORT = 27100
 OPS_PORT = 27200
 HTTP_PORT = 26657
-ADMINS_NEEDED = 3
+LABEL = "gateway"
+
+
+@dataclass
+class Member:
+    node: int
+    node_keys: str
+    admin_keys: str
+    client_keys: str
+    client_directory: str
+    # These are empty until an admin has looked them up.
+    admin_id: str = ""
+    client_id: str = ""
+    # A restore makes ordinary clients of them.
+    former_admin_ids: list[str] = field(default_factory=list)
 
 
 class Cluster:
-    """Node k belongs to organisation k."""
+    """Node k belongs to organisation k. A restored cluster has its own numbers, which `numbered` translates."""
 
     def __init__(self, program: Path, network: Network, directory: Path, processes: Processes) -> None:
-        self._program = str(program)
-        self._directory = directory
+        # What the next command or server runs.
+        self.program = program
+        self.directory = directory
+        # False while the protocol version is below 5.
+        self.has_history = True
+        self.members: dict[str, Member] = {}
+        self.numbered: list[int] = []
         self._processes = processes
-        self._node_machines = network.machines[: len(NODES)]
-        self._offices = dict(zip(ORGANISATIONS, network.machines[len(NODES) :], strict=True))
-        self._node_ports = [NODE_PORT for _ in NODES]
+        count = len(network.machines) // MACHINES_PER_ORGANISATION
+        self._node_machines = network.machines[:count]
+        self._offices = dict(zip(EVERYBODY[:count], network.machines[count:], strict=True))
+        self._node_ports = [NODE_PORT] * count
         self.ops = [Endpoint(machine.private, OPS_PORT) for machine in self._node_machines]
-        self.gateways: dict[str, list[Endpoint]] = {name: [] for name in ORGANISATIONS}
+        self.gateways: dict[str, list[Endpoint]] = {}
         # What deploy/twostep.service sets: `auto` means two lanes on up to four cores.
         self.node_options = {"lanes": "2"}
 
+    @property
+    def nodes(self) -> list[int]:
+        return [member.node for member in self.members.values()]
+
     async def form(self) -> None:
-        """docs/forming.md"""
+        """docs/forming.md, until the nodes run. Releases without a history know no members either."""
         flags = []
-        for node, name in enumerate(ORGANISATIONS):
-            (self._directory / name).mkdir(exist_ok=True)
+        for name in ORGANISATIONS:
+            member = self.members[name] = await self.create_keys(name)
+            admin, client = (f"{name}=", f"{name}/{LABEL}=") if self.has_history else ("", "")
             flags += [
-                f"--member {name}={self._address(node)},{await self.run(name, f'keygen {name}/node --node')}",
-                f"--admin {await self.run(name, f'keygen {name}/admin --admin')}",
-                f"--client {await self.run(name, f'keygen {name}/client')}",
+                f"--member {name}={self.address(member.node)},{member.node_keys}",
+                f"--admin {admin}{member.admin_keys}",
+                f"--client {client}{member.client_keys}",
             ]
         await self.run(ORGANISATIONS[0], f"cluster new --order --encryption on {' '.join(flags)}")
-        for node, name in enumerate(ORGANISATIONS):
+        self.numbered = self.nodes
+        for name, member in self.members.items():
             for role in "node", "admin", "client":
                 await self.run(name, f"join {name}/{role} --cluster cluster.toml")
-            self.start_node(node)
-        await self.wait_ready(*self.ops)
+            self.start_node(member.node)
+        await self.wait_for_nodes()
 
-    async def run(self, organisation: str, command: str, lasts_s: float = 0, statuses: tuple[int, ...] = (0,)) -> str:
-        return await self._processes.run(
-            [*self._offices[organisation].prefix, self._program, *command.split()], lasts_s, statuses
+    async def create_keys(self, name: str) -> Member:
+        (self.directory / name).mkdir(exist_ok=True)
+        return Member(
+            EVERYBODY.index(name),
+            await self.run(name, f"keygen {name}/node --node"),
+            await self.run(name, f"keygen {name}/admin --admin"),
+            await self.run(name, f"keygen {name}/client"),
+            f"{name}/client",
         )
 
+    async def run(
+        self, organisation: str, command: str, lasts_s: float = 0, statuses: tuple[int, ...] = (0,), lines: bytes = b""
+    ) -> str:
+        return await self._processes.run(self._words(self._offices[organisation].prefix, command), lasts_s, statuses, lines)
+
     async def run_at_node(self, node: int, command: str) -> str:
-        return await self._processes.run([*self._node_machines[node].prefix, self._program, *command.split()])
-
-    async def change(self, command: str) -> None:
-        """docs/membership.md, "Several admins"."""
-        first, *others = ORGANISATIONS[:ADMINS_NEEDED]
-        await self.run(first, f"cluster {command} --yes --out change.toml --cluster {first}/admin")
-        for name in others:
-            await self.run(name, f"cluster sign change.toml --cluster {name}/admin")
-        await self.run(others[-1], f"cluster submit change.toml --timeout 5m --cluster {others[-1]}/admin")
-        (self._directory / "change.toml").unlink()
-
-    async def show_to_admins(self) -> None:
-        """A directory that is unused while all nodes are replaced would know no current address."""
-        for name in ORGANISATIONS:
-            await self.run(name, f"cluster show --cluster {name}/admin")
+        return await self._processes.run(self._words(self._node_machines[node].prefix, command))
 
     async def start_gateway(self, organisation: str) -> Endpoint:
-        """deploy/twostep-gateway.service"""
-        office = self._offices[organisation]
-        number = len(self.gateways[organisation])
-        gateway = Endpoint(office.private, HTTP_PORT + number, secrets.token_hex(32))
-        token = f"{organisation}/token-{number}"
-        (self._directory / token).touch(0o600)
-        (self._directory / token).write_text(gateway.token)
-        command = f"gateway --cluster {organisation}/client --http {gateway} --http-token-file {token}"
-        self._processes.start(f"gateway-{organisation}-{number}", [*office.prefix, self._program, *command.split()])
-        self.gateways[organisation].append(gateway)
-        await self.wait_ready(gateway)
-        return gateway
+        gateways = self.gateways.setdefault(organisation, [])
+        number = len(gateways)
+        gateways.append(Endpoint(self._offices[organisation].private, HTTP_PORT + number, secrets.token_hex(32)))
+        token = self.directory / organisation / f"token-{number}"
+        token.touch(0o600)
+        token.write_text(gateways[number].token)
+        await self._start_gateway(organisation, number)
+        return gateways[number]
+
+    async def restart_gateway(self, organisation: str) -> None:
+        """With the present program, and the present directory of the client."""
+        await self._processes.stop(f"gateway-{organisation}-0", signal.SIGTERM)
+        await self._start_gateway(organisation, 0)
+
+    async def remove_gateway(self, organisation: str) -> None:
+        del self.gateways[organisation]
+        await self._processes.stop(f"gateway-{organisation}-0", signal.SIGTERM)
 
     def start_node(self, node: int) -> None:
         self._start(node, f"node --config {node_directory(node)}/config.toml")
+
+    def start_joining(self, node: int, helper: int, fingerprint: str) -> None:
+        self._start(node, f"join {node_directory(node)} --from {self.address(helper)} --id {fingerprint}")
 
     async def stop_node(self, node: int, how: signal.Signals) -> None:
         await self._processes.stop(f"node-{node}", how)
 
     async def start_successor(self, node: int) -> str:
         """docs/membership.md, "Replace a dead node". Returns what the admins must submit."""
-        await asyncio.to_thread(shutil.rmtree, self._directory / node_directory(node))
-        helper = (node + 1) % len(NODES)
-        shown = await self.run(ORGANISATIONS[helper], f"cluster show --cluster {ORGANISATIONS[helper]}/admin")
-        cluster_id = next(line.split()[1] for line in shown.splitlines() if line.startswith("cluster "))
+        await asyncio.to_thread(shutil.rmtree, self.directory / node_directory(node))
+        helper = next(other for other in self.nodes if other != node)
+        fingerprint = await self.fingerprint(EVERYBODY[helper])
         keys = await self.run_at_node(node, f"keygen {node_directory(node)} --node")
         self._node_ports[node] += 1
-        self._start(node, f"join {node_directory(node)} --from {self._address(helper)} --id {cluster_id}")
-        return f"{self._address(node)},{keys}"
+        self.start_joining(node, helper, fingerprint)
+        return f"{self.address(node)},{keys}"
+
+    async def fingerprint(self, name: str) -> str:
+        shown = await self.run(name, f"cluster show --cluster {name}/admin")
+        return next(line.split()[1] for line in shown.splitlines() if line.startswith("fingerprint "))
 
     async def back_up(self, node: int) -> None:
         """docs/runbook.md, "Make a backup"."""
-        name = ORGANISATIONS[node]
+        name = EVERYBODY[node]
         decree = await self.run(name, f"cluster snapshot --cluster {name}/admin")
         await self.run_at_node(node, f"backup {name}/saved --dir {node_directory(node)} --decree {decree}")
         await self.run_at_node(node, f"backup {name}/saved")
-        await asyncio.to_thread(shutil.rmtree, self._directory / name / "saved")
+        await asyncio.to_thread(shutil.rmtree, self.directory / name / "saved")
+
+    async def wait_for_nodes(self) -> None:
+        await self.wait_ready(*(self.ops[node] for node in self.nodes))
 
     async def wait_ready(self, *servers: Endpoint) -> None:
         async def are_ready() -> bool:
@@ -121,16 +159,25 @@ class Cluster:
 
         await eventually(f"{', '.join(map(str, servers))} ready", are_ready)
 
-    def _address(self, node: int) -> str:
+    def address(self, node: int) -> str:
         return f"{self._node_machines[node].public}:{self._node_ports[node]}"
+
+    async def _start_gateway(self, organisation: str, number: int) -> None:
+        """deploy/twostep-gateway.service"""
+        gateway = self.gateways[organisation][number]
+        client = self.members[organisation].client_directory
+        command = f"gateway --cluster {client} --http {gateway} --http-token-file {organisation}/token-{number}"
+        self._processes.start(f"gateway-{organisation}-{number}", self._words(self._offices[organisation].prefix, command))
+        await self.wait_ready(gateway)
 
     def _start(self, node: int, command: str) -> None:
         options = {**self.node_options, "ops": str(self.ops[node])}
         variables = {f"TWOSTEP_{name.upper()}": value for name, value in options.items()}
-        self._processes.start(
-            f"node-{node}", [*self._node_machines[node].prefix, self._program, *command.split()], variables
-        )
+        self._processes.start(f"node-{node}", self._words(self._node_machines[node].prefix, command), variables)
+
+    def _words(self, prefix: tuple[str, ...], command: str) -> list[str]:
+        return [*prefix, str(self.program), *command.split()]
 
 
 def node_directory(node: int) -> str:
-    return f"{ORGANISATIONS[node]}/node"
+    return f"{EVERYBODY[node]}/node"

@@ -1,4 +1,4 @@
-"""The seven things that happen on an ordinary day. Each returns when its consequences have ended."""
+"""The things that happen on a day. Each returns when its consequences have ended."""
 
 import asyncio
 import itertools
@@ -6,24 +6,27 @@ import signal
 import time
 from collections.abc import Awaitable, Callable
 
-from . import watch, web
-from .cluster import NODES, ORGANISATIONS, node_directory
-from .history import Kind, Lag, Outage, Place
+from . import web
+from .cluster import ORGANISATIONS
+from .history import Kind, Outage, Place
+from .lags import Lags
+from .members import Members
 from .organisations import IMPORTER
-from .processes import Mishap, eventually
+from .processes import Mishap
 from .readers import SlowConsumer
+from .restore import restore
 from .stage import Stage
+from .upgrade import upgrade
 from .writers import Import
 
 BURST_BYTES = 10_000_000
 OUTAGE_S = 15
 REPEAT_S = 30
-REPAIR_S_MAX = 300
-LAG_POLL_S = 0.25
-# A node or reader that has all that was acknowledged this long ago is current. Polls and round trips take that long.
-CURRENT_S = 0.5
-# A lag may last this much longer than twice its need. The scene then stops, because one thing happens at a time.
-LAG_PATIENCE_S = 120
+
+# These can happen in any order, and again and again.
+ORDINARY = [Kind.BURST, Kind.REPEAT, Kind.OUTAGE, Kind.RESTART, Kind.BACKUP, Kind.REPLACEMENT, Kind.SLOW, Kind.ROTATION]
+# The second rotation shows that the newcomer and the new admins of the restored cluster have their rights.
+OF_MEMBERS = [Kind.ROTATION, Kind.ADMISSION, Kind.EXPULSION, Kind.RESTORE, Kind.ROTATION]
 
 
 class Events:
@@ -34,17 +37,21 @@ class Events:
         self._job = job
         self._draw = stage.ledger.payloads.generator("events")
         self._numbers = itertools.count()
-        # New operations need the whole cluster. Old ones need only the link of the machine that fetches them.
-        self._spare_to_append = peak - rate
-        self._spare_to_fetch = (stage.setting.network.link_bytes_per_s or peak) - rate
+        self._lags = Lags(stage, peak, rate)
+        members = Members(stage, self._lags)
         self.all: dict[Kind, Callable[[], Awaitable[None]]] = {
             Kind.BURST: self._burst,
             Kind.REPEAT: self._repeat_the_import,
             Kind.OUTAGE: self._outage,
-            Kind.RESTART: self._rolling_restart,
+            Kind.RESTART: self._lags.of_rolling_restart,
             Kind.BACKUP: self._backup,
             Kind.REPLACEMENT: self._replacement,
             Kind.SLOW: self._slow_consumer,
+            Kind.ROTATION: members.rotate_all_keys,
+            Kind.UPGRADE: lambda: upgrade(stage, self._lags),
+            Kind.ADMISSION: members.admit,
+            Kind.EXPULSION: members.expel,
+            Kind.RESTORE: lambda: restore(stage, self._lags),
         }
 
     async def _burst(self) -> None:
@@ -63,10 +70,11 @@ class Events:
         print(f"{name} was acknowledged within {time.monotonic() - began:.1f} s", flush=True)
 
         async def slowest() -> int:
-            nodes = await asyncio.gather(*map(self._executed, NODES))
+            nodes = await asyncio.gather(*map(self._lags.executed, self._cluster.nodes))
             return min(self._stage.slowest_reader().decree, *nodes)
 
-        await self._lag("all nodes and readers", began, size, self._spare_to_append, slowest, self._ledger.newest.decree)
+        newest = self._ledger.newest.decree
+        await self._lags.wait("all nodes and readers", began, size, self._lags.spare_to_append, slowest, newest)
 
     async def _repeat_the_import(self) -> None:
         """The job starts again from its old keys, and twice as fast, which is still below the peak."""
@@ -79,37 +87,22 @@ class Events:
             raise Mishap("no repeat of the import was answered")
 
     async def _outage(self) -> None:
-        await self._restart(self._draw.choice(NODES), signal.SIGKILL, OUTAGE_S)
-
-    async def _rolling_restart(self) -> None:
-        """docs/restarts.md"""
-        for node in NODES:
-            await self._cluster.run_at_node(node, f"safe-to-stop --dir {node_directory(node)} --wait 5m")
-            await self._restart(node, signal.SIGTERM, 0)
+        await self._lags.of_restart(self._draw.choice(self._cluster.nodes), signal.SIGKILL, OUTAGE_S)
 
     async def _backup(self) -> None:
-        await self._cluster.back_up(self._draw.choice(NODES))
+        await self._cluster.back_up(self._draw.choice(self._cluster.nodes))
 
     async def _replacement(self) -> None:
-        node = self._draw.choice(NODES)
+        node = self._draw.choice(self._cluster.nodes)
         stopped = time.monotonic()
         last = self._ledger.newest.decree
         await self._cluster.stop_node(node, signal.SIGKILL)
-        await self._cluster.change(f"replace {node} {await self._cluster.start_successor(node)}")
-        joined = time.monotonic()
-        self._stage.history.outages.append(Outage(node, stopped, joined))
-        gateway = self._cluster.gateways[IMPORTER][0]
-        oldest = Place.of(await self._stage.cursor(gateway, "oldest")).decree
-        backlog = self._ledger.bytes_between(oldest, self._ledger.newest.decree)
-        await self._catch_up(node, f"the new node {node}", last)
-
-        async def is_repaired() -> bool:
-            now = await watch.metrics(self._cluster.ops[node])
-            return now.get("ready") == 1 and now.get("order_lacking_decrees") == 0
-
-        await eventually(f"node {node} copies the order", is_repaired, REPAIR_S_MAX)
-        self._stage.history.repairs.append(Lag(f"node {node}", joined, time.monotonic(), backlog, self._spare_to_fetch))
-        await self._cluster.show_to_admins()
+        successor = await self._cluster.start_successor(node)
+        await self._stage.admins.change(f"replace {node} {successor}", f"node {node} leaves", f"node {node} joins")
+        self._stage.history.outages.append(Outage(node, stopped, time.monotonic()))
+        await self._lags.of_new_learner(node, last)
+        await self._stage.admins.look_at_the_cluster()
+        await self._stage.audit.compare_the_owners()
 
     async def _slow_consumer(self) -> None:
         organisation = self._draw.choice(ORGANISATIONS)
@@ -124,10 +117,12 @@ class Events:
             return audience.place.decree
 
         backlog = self._ledger.bytes_between(max(audience.place, Place.of(cursor)).decree, self._ledger.newest.decree)
-        await self._lag(f"{name} of {organisation}", slow_until, backlog, self._spare_to_fetch, position)
-        self._stage.audiences.remove(audience)
-        self._stage.history.readings += await audience.finish()
-        await self._cluster.run(organisation, f"consumers delete {name} --cluster {organisation}/client")
+        await self._lags.wait(f"{name} of {organisation}", slow_until, backlog, self._lags.spare_to_fetch, position)
+        self._stage.history.readings += await self._stage.stop_reading(name)
+        member = self._cluster.members[organisation]
+        await self._cluster.run(organisation, f"consumers delete {name} --cluster {member.client_directory}")
+        # It would hold the order for the grace period.
+        await self._stage.admins.change(f"clients release {member.client_id} --consumer {name}", member.client_id, name)
 
     async def _hold_the_oldest(self, organisation: str, name: str) -> str:
         """The oldest operation may expire before the commit arrives, as docs/retention.md says."""
@@ -140,36 +135,3 @@ class Events:
             if answer.status != 410:
                 break
         raise Mishap(f"the commit of the oldest cursor got {answer.status} {answer.text}")
-
-    async def _restart(self, node: int, how: signal.Signals, down_s: float) -> None:
-        stopped = time.monotonic()
-        last = self._ledger.newest.decree
-        await self._cluster.stop_node(node, how)
-        await asyncio.sleep(down_s)
-        self._cluster.start_node(node)
-        self._stage.history.outages.append(Outage(node, stopped, time.monotonic()))
-        await self._catch_up(node, f"node {node}", last)
-
-    async def _catch_up(self, node: int, who: str, last_decree: int) -> None:
-        began = time.monotonic()
-        backlog = self._ledger.bytes_between(last_decree, self._ledger.newest.decree)
-        await self._lag(who, began, backlog, self._spare_to_fetch, lambda: self._executed(node))
-        await self._cluster.wait_ready(self._cluster.ops[node])
-
-    async def _executed(self, node: int) -> int:
-        return (await watch.metrics(self._cluster.ops[node])).get("executed_decree", 0)
-
-    async def _lag(
-        self, who: str, began: float, backlog: int, spare: float, position: Callable[[], Awaitable[int]], at_least: int = 0
-    ) -> None:
-        """Waits until the decree that `position` returns is current, and records how long that took."""
-        patience_s = 2 * backlog / spare + LAG_PATIENCE_S
-        silent_s = 0.0
-        while (reached := await position()) < max(at_least, self._ledger.newest_decree_before(time.monotonic() - CURRENT_S)):
-            if not reached:
-                silent_s = time.monotonic() - began
-            if time.monotonic() > began + patience_s:
-                self._stage.history.lags.append(Lag(who, began, None, backlog, spare, silent_s))
-                raise Mishap(f"{who}: {self._ledger.newest.decree - reached} decrees behind after {patience_s:.0f} s")
-            await asyncio.sleep(LAG_POLL_S)
-        self._stage.history.lags.append(Lag(who, began, time.monotonic(), backlog, spare, silent_s))

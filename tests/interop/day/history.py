@@ -1,5 +1,6 @@
 """What the users and the operators of a scene saw. Times are seconds of the monotonic clock."""
 
+import math
 import zlib
 from collections import Counter
 from dataclasses import dataclass, field
@@ -63,6 +64,7 @@ class Failure(NamedTuple):
     status: int
     reason: str
     text: str
+    sent: float = math.inf
 
 
 class Sighting(NamedTuple):
@@ -87,6 +89,14 @@ class Incident(NamedTuple):
     text: str
 
 
+class Cut(NamedTuple):
+    """A stream ended, or did not begin."""
+
+    at: float
+    text: str
+    opened: float = math.inf
+
+
 @dataclass
 class Reading:
     """What one reader saw. It has sightings or checkpoints."""
@@ -94,11 +104,12 @@ class Reading:
     name: str
     # It asked for the operations after this place.
     start: Place
-    # Whether it read from before the first append until after the last one.
+    organisation: str = ""
+    # Whether it read until after the last append.
     is_whole: bool = True
     sightings: list[Sighting] = field(default_factory=list)
     checkpoints: list[Checkpoint] = field(default_factory=list)
-    cut_offs: list[Incident] = field(default_factory=list)
+    cut_offs: list[Cut] = field(default_factory=list)
     commits: int = 0
     failures: list[Failure] = field(default_factory=list)
 
@@ -111,6 +122,11 @@ class Kind(Enum):
     BACKUP = "backup"
     REPLACEMENT = "replacement"
     SLOW = "slow consumer"
+    ROTATION = "new keys"
+    UPGRADE = "upgrade"
+    ADMISSION = "admission"
+    EXPULSION = "expulsion"
+    RESTORE = "restore"
 
 
 class Event(NamedTuple):
@@ -138,13 +154,71 @@ class Outage(NamedTuple):
     ended: float
 
 
+@dataclass
+class Interruption:
+    """From the step that ends the service of an organisation's only gateway until that is ready again."""
+
+    organisation: str
+    began: float
+    ended: float = math.inf
+    replaces_keys: bool = False
+
+
+@dataclass
+class Standstill:
+    """From when the scene stopped all nodes until those of the restored cluster were ready."""
+
+    began: float
+    ended: float = math.inf
+
+
+@dataclass
+class Expulsion:
+    """The time of the command that submitted it."""
+
+    organisation: str
+    began: float
+    ended: float = math.inf
+
+
+class Signer(NamedTuple):
+    client: str
+    member: str | None
+
+
+class Change(NamedTuple):
+    """What admins did. Its entry in the cluster's history must have the words of `says`."""
+
+    at: float
+    signers: list[Signer]
+    is_signed: bool
+    says: tuple[str, ...]
+
+
+class Entry(NamedTuple):
+    """A line of `cluster history`."""
+
+    signers: list[Signer]
+    is_signed: bool
+    changes: list[str]
+
+
+class Comparison(NamedTuple):
+    """What the operators know to be in the cluster's state, and what the cluster listed."""
+
+    at: float
+    expected: set[str]
+    found: set[str]
+
+
 class Alert(NamedTuple):
-    """An alert began to fire. `node` is the node that it is about, if any."""
+    """An alert began to fire. It may be about a node, and about the gateway of an organisation."""
 
     at: float
     name: str
     node: int | None
     summary: str
+    organisation: str | None = None
 
 
 @dataclass
@@ -160,6 +234,14 @@ class History:
     events: list[Event] = field(default_factory=list)
     lags: list[Lag] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
+    interruptions: list[Interruption] = field(default_factory=list)
+    standstills: list[Standstill] = field(default_factory=list)
+    expulsions: list[Expulsion] = field(default_factory=list)
+    # Those from protocol version 5 on.
+    changes: list[Change] = field(default_factory=list)
+    # The cluster's history at the end, as each member read it.
+    entries: dict[str, list[Entry]] = field(default_factory=dict)
+    comparisons: list[Comparison] = field(default_factory=list)
     # From the change that adds a node until it has the whole order.
     repairs: list[Lag] = field(default_factory=list)
     # More than f nodes said that the cluster cannot append.

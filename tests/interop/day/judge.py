@@ -2,15 +2,31 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 
-from .history import Alert, Append, Failure, History, Kind, Lag, Place, Sighting
+from .history import (
+    Alert,
+    Append,
+    Failure,
+    History,
+    Interruption,
+    Kind,
+    Lag,
+    Place,
+    Reading,
+    Sighting,
+)
 
-# These change the leader by design.
-MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT}
+# These stop a node or begin an epoch, so they change the leader by design.
+MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.UPGRADE, Kind.ADMISSION, Kind.EXPULSION}
+# docs/answers.md: a broken connection, a gateway that stops or lacks the cluster, and a call without an answer.
+OF_AN_INTERRUPTION = {0, 503, 504}
+FORBIDDEN = 403
 # These alerts are true once a node has been down for a minute, less one scrape and one evaluation.
 ALERTS_OF_OUTAGES = {"TwostepNodeDown", "TwostepGatewayLacksLink"}
 OUTAGE_THAT_ALERTS_S = 50
+# The same for TwostepNoQuorum, which waits for 15 s.
+STANDSTILL_THAT_ALERTS_S = 10
 # An alert may begin to fire until Prometheus has seen the node again.
 ALERT_DELAY_S = 15
 LAG_GRACE_S = 5
@@ -50,7 +66,7 @@ def one_order(history: History) -> Iterator[str]:
     for before, after in pairwise(order):
         if after.place <= before.place:
             yield f"{after.place} follows {before.place}"
-    crcs = {one.place: one.stream_crc for one in order}
+    crcs: dict[Place, dict[Place, int]] = {}
     for reading in history.readings[1:]:
         expected = (one for one in order if one.place > reading.start)
         for seen in reading.sightings:
@@ -58,9 +74,14 @@ def one_order(history: History) -> Iterator[str]:
             if other is None or seen._replace(stream_crc=0) != other._replace(stream_crc=0):
                 yield f"{reading.name} read {seen}, but {history.readings[0].name} read {other}"
                 break
-        wrong = next((one for one in reading.checkpoints if crcs.get(one.place) != one.stream_crc), None)
-        if wrong:
-            yield f"{reading.name} read other bytes than {history.readings[0].name} up to {wrong.place}"
+        if reading.checkpoints:
+            # A checksum begins with its stream, so only a replica with the same start can vouch for it.
+            replica = next((one for one in history.readings if one.start == reading.start and one.sightings), reading)
+            if replica.start not in crcs:
+                crcs[replica.start] = {one.place: one.stream_crc for one in replica.sightings}
+            wrong = next((one for one in reading.checkpoints if crcs[replica.start].get(one.place) != one.stream_crc), None)
+            if wrong:
+                yield f"{reading.name} read other bytes than {replica.name} up to {wrong.place}"
 
 
 def readers_finish(history: History) -> Iterator[str]:
@@ -69,8 +90,9 @@ def readers_finish(history: History) -> Iterator[str]:
         yield "nothing was read"
         return
     for reading in history.readings:
-        places = [one.place for one in reading.sightings[-1:]] + [one.place for one in reading.checkpoints[-1:]]
-        if not places or (reading.is_whole and places[0] != order[-1].place):
+        places = _last_places(reading)
+        must_finish = reading.is_whole and not _is_expelled(history, reading.organisation, history.ended)
+        if not places or (must_finish and places[0] != order[-1].place):
             yield f"{reading.name} ended at {places[0] if places else 'its start'}, before {order[-1].place}"
 
 
@@ -128,11 +150,25 @@ def no_request_fails(history: History) -> Iterator[str]:
     for one in all_failures(history):
         is_slowed_repeat = (one.request, one.status, one.reason) == ("repeat", 503, "throttled")
         is_told_to_wait = one.organisation == history.demanding and one.status in (503, 504) and one.reason != "throttled"
-        if not is_slowed_repeat and not is_told_to_wait:
+        if not is_slowed_repeat and not is_told_to_wait and not _is_caused_by_operators(history, one):
             yield f"{when(history, one.at)}: {one.request} of {one.organisation}: {one.status} {one.text}"
     for append in history.appends:
-        if not append.place and not append.is_repeat:
+        if not append.place and not append.is_repeat and not _is_expelled(history, append.organisation, history.ended):
             yield f"{when(history, append.due)}: an append of {append.writer} was never acknowledged"
+
+
+def _is_caused_by_operators(history: History, failure: Failure) -> bool:
+    if (failure.status, failure.reason) == (412, "fenced"):
+        # docs/producers.md, "After a restore".
+        return event_at(history, failure.at) == Kind.RESTORE
+    if failure.reason in ("throttled", "quota"):
+        return False
+    if _is_expelled(history, failure.organisation, failure.at):
+        return failure.status in {*OF_AN_INTERRUPTION, FORBIDDEN}
+    return any(
+        failure.status in OF_AN_INTERRUPTION or (failure.status == FORBIDDEN and one.replaces_keys)
+        for one in _interruptions(history, failure.organisation, failure.sent, failure.at)
+    )
 
 
 def nobody_is_shut_out(history: History) -> Iterator[str]:
@@ -142,7 +178,46 @@ def nobody_is_shut_out(history: History) -> Iterator[str]:
 
 def no_consumer_is_cut_off(history: History) -> Iterator[str]:
     for reading in history.readings:
-        yield from (f"{when(history, one.at)}: {reading.name}: {one.text}" for one in reading.cut_offs)
+        for one in reading.cut_offs:
+            name = reading.organisation
+            if not _interruptions(history, name, one.opened, one.at) and not _is_expelled(history, name, one.at):
+                yield f"{when(history, one.at)}: {reading.name}: {one.text}"
+
+
+def the_expelled_stay_out(history: History) -> Iterator[str]:
+    contents = {one.content for one in _order(history)}
+    for expulsion in history.expulsions:
+        later = [one for one in history.appends if one.due > expulsion.ended and not one.is_repeat]
+        for append in later:
+            if append.organisation == expulsion.organisation and (append.place or contents.intersection(append.contents)):
+                yield f"{when(history, append.due)}: {append.writer} appended after its expulsion"
+        first = min((one.place for one in later if one.place), default=None)
+        for reading in history.readings:
+            if first and reading.organisation == expulsion.organisation and any(at >= first for at in _last_places(reading)):
+                yield f"{reading.name} read {first}, which was sent after its expulsion"
+
+
+def the_history_names_each_signer(history: History) -> Iterator[str]:
+    # After a mishap, the scene has not asked.
+    if history.changes and not history.entries and not history.mishaps:
+        yield "nobody has read the history"
+    for name, entries in history.entries.items():
+        for change, entry in zip_longest(history.changes, entries):
+            if not change or not entry:
+                yield f"{name} read {entry}, but the admins made {change}"
+                break
+            if Counter(entry.signers) != Counter(change.signers) or entry.is_signed != change.is_signed:
+                yield f"{when(history, change.at)}: {name} read {entry}, but the admins made {change}"
+            elif lacking := [words for words in change.says if not any(words in one for one in entry.changes)]:
+                yield f"{when(history, change.at)}: {name} read {entry.changes}, which lacks {lacking}"
+        if entries != next(iter(history.entries.values())):
+            yield f"{name} read another history than {next(iter(history.entries))}"
+
+
+def the_cluster_knows_who_owns_what(history: History) -> Iterator[str]:
+    for one in history.comparisons:
+        yield from (f"{when(history, one.at)}: it lacks {fact}" for fact in sorted(one.expected - one.found))
+        yield from (f"{when(history, one.at)}: it has {fact}" for fact in sorted(one.found - one.expected))
 
 
 def the_leader_stays(history: History) -> Iterator[str]:
@@ -159,8 +234,21 @@ def no_false_alert(history: History) -> Iterator[str]:
             and alert.at <= outage.ended + ALERT_DELAY_S
             for outage in history.outages
         )
-        if not is_true and not _is_true_of_restarts(history, alert):
+        if not is_true and not _is_true_of_restarts(history, alert) and not _is_true_of_a_restore(history, alert):
             yield f"{when(history, alert.at)}: {alert.name}: {alert.summary}"
+
+
+def _is_true_of_a_restore(history: History, alert: Alert) -> bool:
+    def has_lasted(began: float, ended: float, seconds: float) -> bool:
+        return began + seconds <= min(alert.at, ended) and alert.at <= ended + ALERT_DELAY_S
+
+    if alert.name == "TwostepNoQuorum":
+        return any(has_lasted(one.began, one.ended, STANDSTILL_THAT_ALERTS_S) for one in history.standstills)
+    return alert.name == "TwostepGatewayDown" and any(
+        has_lasted(one.began, one.ended, OUTAGE_THAT_ALERTS_S)
+        for standstill in history.standstills
+        for one in _interruptions(history, alert.organisation or "", standstill.began, standstill.ended)
+    )
 
 
 def _is_true_of_restarts(history: History, alert: Alert) -> bool:
@@ -168,7 +256,9 @@ def _is_true_of_restarts(history: History, alert: Alert) -> bool:
         return 0 <= alert.at - at <= ALERT_WINDOW_S + ALERT_DELAY_S
 
     if alert.name == "TwostepRestarting":
-        return sum(one.node == alert.node and is_recent(one.ended) for one in history.outages) >= RESTARTS_THAT_ALERT
+        restarts = [one.ended for one in history.outages if one.node == alert.node]
+        restarts += [min(one.ended, alert.at) for one in _interruptions(history, alert.organisation or "", 0, alert.at)]
+        return sum(map(is_recent, restarts)) >= RESTARTS_THAT_ALERT
     changes = sum(is_recent(one.at) for one in history.leader_changes)
     return alert.name == "TwostepLeaderChanges" and changes >= LEADER_CHANGES_THAT_ALERT
 
@@ -213,6 +303,20 @@ def operations_succeed(history: History) -> Iterator[str]:
     yield from (f"{when(history, one.at)}: {one.text}" for one in history.mishaps)
 
 
+def _interruptions(history: History, organisation: str, first: float, last: float) -> list[Interruption]:
+    """Those that overlap this time."""
+    first = min(first, last)
+    return [one for one in history.interruptions if one.organisation == organisation and one.began <= last and first <= one.ended]
+
+
+def _is_expelled(history: History, organisation: str, at: float) -> bool:
+    return any(one.organisation == organisation and one.began <= at for one in history.expulsions)
+
+
+def _last_places(reading: Reading) -> list[Place]:
+    return [one.place for one in reading.sightings[-1:]] + [one.place for one in reading.checkpoints[-1:]]
+
+
 def _order(history: History) -> list[Sighting]:
     return history.readings[0].sightings if history.readings else []
 
@@ -238,6 +342,9 @@ RULES: list[Callable[[History], Iterator[str]]] = [
     no_request_fails,
     nobody_is_shut_out,
     no_consumer_is_cut_off,
+    the_expelled_stay_out,
+    the_history_names_each_signer,
+    the_cluster_knows_who_owns_what,
     the_leader_stays,
     no_false_alert,
     health_tells_the_truth,

@@ -67,9 +67,8 @@ async def play(setting: Setting, seconds: float) -> History:
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK}", "disk", stage.directory / name], check=True)
 
     async def scene() -> None:
-        await stage.cluster.form()
-        await stage.set_retention(RETENTION_S)
-        await stage.cluster.change(f"set {SMALL_JOURNAL}")
+        await stage.form(RETENTION_S)
+        await stage.admins.change(f"set {SMALL_JOURNAL}", "window = 64")
         light = await stage.cluster.start_gateway(NEIGHBOUR)
         # The bound on calls in flight holds for each gateway.
         reading, writing, calling = [await stage.cluster.start_gateway(HEAVY) for _ in range(3)]

@@ -30,6 +30,7 @@ class Processes:
         self._directory = directory
         self._logs = logs
         self._servers: dict[str, subprocess.Popen[bytes]] = {}
+        self._may_end: set[str] = set()
         logs.mkdir(parents=True)
 
     def note(self, text: str) -> None:
@@ -37,15 +38,13 @@ class Processes:
         with open(self._logs / "scene.log", "a") as log:
             print(time.strftime("%H:%M:%S", time.gmtime()), text, file=log)
 
-    async def run(self, words: Sequence[str], lasts_s: float = 0, statuses: tuple[int, ...] = (0,)) -> str:
-        """The output of a command that must end with one of these statuses."""
+    async def run(self, words: Sequence[str], lasts_s: float = 0, statuses: tuple[int, ...] = (0,), lines: bytes = b"") -> str:
+        """The output of a command that reads these lines, and must end with one of these statuses."""
         self.note(" ".join(words))
         pipe = subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(
-            *words, cwd=self._directory, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe
-        )
+        process = await asyncio.create_subprocess_exec(*words, cwd=self._directory, stdin=pipe, stdout=pipe, stderr=pipe)
         try:
-            output, errors = await asyncio.wait_for(process.communicate(), lasts_s + COMMAND_S_MAX)
+            output, errors = await asyncio.wait_for(process.communicate(lines), lasts_s + COMMAND_S_MAX)
         except TimeoutError:
             raise Mishap(f"`{' '.join(words)}` did not end") from None
         finally:
@@ -78,9 +77,22 @@ class Processes:
         finally:
             server.kill()
 
+    def allow_to_end(self, name: str) -> None:
+        """By itself, and with status 0."""
+        self._may_end.add(name)
+
+    async def wait_for_end(self, name: str) -> None:
+        async def has_ended() -> bool:
+            self.check()
+            return self._servers[name].returncode == 0
+
+        await eventually(f"{name} ends by itself", has_ended)
+        del self._servers[name]
+        self._may_end.remove(name)
+
     def check(self) -> None:
         for name, server in self._servers.items():
-            if server.poll() is not None:
+            if server.poll() is not None and (server.returncode or name not in self._may_end):
                 tail = (self._logs / f"{name}.log").read_text(errors="replace")[-600:]
                 raise Mishap(f"{name} ended with {server.returncode}: {tail}")
 

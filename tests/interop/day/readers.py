@@ -9,7 +9,7 @@ import time
 import zlib
 from urllib.parse import quote
 
-from .history import Checkpoint, Content, Failure, Incident, Place, Reading, Sighting
+from .history import Checkpoint, Content, Cut, Failure, Place, Reading, Sighting
 from .web import Connection, Endpoint
 
 # A reader takes what has arrived this often. Waking a hundred readers for each decree would cost a core.
@@ -73,7 +73,7 @@ class Consumer:
     buffer_bytes: int | None = 4 << 20
 
     def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str) -> None:
-        self.reading = Reading(f"{name} of {organisation}", Place.of(cursor))
+        self.reading = Reading(f"{name} of {organisation}", Place.of(cursor), organisation)
         self.cursor = cursor
         self._organisation = organisation
         self._gateway = gateway
@@ -84,6 +84,7 @@ class Consumer:
     async def follow(self) -> None:
         """Resumes after a cut-off, so that the judge still sees the rest of the order."""
         while True:
+            opened = time.monotonic()
             try:
                 stream = Stream(self._gateway, self.cursor, self.buffer_bytes)
                 try:
@@ -91,7 +92,7 @@ class Consumer:
                 finally:
                     stream.close()
             except (CutOff, OSError) as error:
-                self.reading.cut_offs.append(Incident(time.monotonic(), str(error)))
+                self.reading.cut_offs.append(Cut(time.monotonic(), str(error), opened))
                 await asyncio.sleep(1)
 
     async def commit_each_second(self, phase_s: float) -> None:
@@ -100,12 +101,13 @@ class Consumer:
             await asyncio.sleep(max(0, due - time.monotonic()))
             due = max(due + 1, time.monotonic())
             self.checkpoint()
+            sent = time.monotonic()
             answer = await self._connection.ask("PUT", self._path, json.dumps(self._commit()).encode())
             if answer.status == 200:
                 self.reading.commits += 1
             else:
                 self.reading.failures.append(
-                    Failure(time.monotonic(), self._organisation, "commit", answer.status, answer.reason, answer.text)
+                    Failure(time.monotonic(), self._organisation, "commit", answer.status, answer.reason, answer.text, sent)
                 )
 
     def checkpoint(self) -> None:

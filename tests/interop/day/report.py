@@ -36,6 +36,10 @@ def figures(history: History) -> Iterator[str]:
     for repair in history.repairs:
         took = (repair.ended or history.ended) - repair.began
         yield f"repair of {repair.who}, {repair.backlog_bytes / 1e6:.1f} MB: {took:.1f} s, bound {lag_bound_s(repair):.1f} s"
+    for pause in history.interruptions:
+        took = min(pause.ended, history.ended) - pause.began
+        yield f"interruption {when(history, pause.began)}: the gateway of {pause.organisation}, {took:.1f} s"
+    yield f"changes by admins: {len(history.changes)}; members that read the history: {len(history.entries)}"
     yield f"changes of the leader: {len(history.leader_changes)}"
     for change in history.leader_changes:
         yield f"  {when(history, change.at)}: {change.text}"

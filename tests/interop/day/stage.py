@@ -1,11 +1,20 @@
 """What each scene needs: a new cluster, its monitoring, and a beginning and an end for its users."""
 
 import asyncio
+import contextlib
+import itertools
 import os
 import shutil
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterator,
+    Sequence,
+)
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -13,9 +22,11 @@ from typing import Any
 from support import PATIENCE_S
 
 from . import cpu, web
+from .admins import Admins
 from .audience import Audience
+from .audit import Audit
 from .cluster import Cluster
-from .history import History, Incident, Place
+from .history import History, Incident, Interruption, Place, Reading
 from .network import Network
 from .payloads import Payloads
 from .processes import Mishap, Processes, eventually
@@ -40,6 +51,8 @@ class Setting:
     seed: int
     # Divides the number of consumers and the pace of light producers. Only 1 plays the real day.
     thinning: int = 1
+    # The program of an earlier release, which forms the cluster and runs it until the upgrade.
+    founder: Path | None = None
 
 
 class Stage:
@@ -50,10 +63,15 @@ class Stage:
         self.history = History()
         self._logs = setting.directory / "logs" / name
         self.processes = Processes(self.directory, self._logs)
-        self.cluster = Cluster(setting.program, setting.network, self.directory, self.processes)
+        self.cluster = Cluster(setting.founder or setting.program, setting.network, self.directory, self.processes)
+        self.cluster.has_history = not setting.founder
         self.ledger = Ledger(self.history, Payloads(setting.seed))
-        self.watch = Watch(self.history)
-        self.audiences: list[Audience] = []
+        self.admins = Admins(self.cluster, self.history, self.ledger.payloads.generator("admins"))
+        self.audit = Audit(self.cluster, self.admins, self.history)
+        self.watch = Watch(self.history, len(self.cluster.ops))
+        self._prometheus = Prometheus(self.cluster)
+        self._audiences: dict[str, Audience] = {}
+        self._numbers = itertools.count()
         self._cpu_s_before = cpu.seconds()
         self._callers: list[Caller] = []
         self._group = asyncio.TaskGroup()
@@ -75,29 +93,35 @@ class Stage:
             self.history.cpu_s = cpu.seconds() - self._cpu_s_before
             await self._collect_readings()
         finally:
-            for audience in self.audiences:
+            for audience in self._audiences.values():
                 audience.kill()
             for caller in self._callers:
                 caller.close()
             self.processes.kill_all()
         return self.history
 
-    async def set_retention(self, seconds: int, *others: str) -> None:
-        await self.cluster.change(" ".join([f"set retention={seconds}s", *others]))
-        self.history.retention_s = seconds
+    async def form(self, retention_s: int) -> None:
+        await self.cluster.form()
+        if self.cluster.has_history:
+            await self.admins.sign_the_members("members.toml")
+            await self.audit.compare_the_owners()
+        await self.admins.change(f"set retention={retention_s}s", "the retention is")
+        self.history.retention_s = retention_s
 
     async def begin(self) -> str:
         """Starts the monitoring of all nodes and gateways. Returns the cursor at which readers begin."""
-        prometheus = Prometheus(self.cluster)
-        await prometheus.start(self.directory, self.processes)
+        await self._prometheus.start(self.directory, self.processes)
         monitors = [self.watch.follow(node, ops) for node, ops in enumerate(self.cluster.ops)]
         gateway = next(iter(self.cluster.gateways.values()))[0]
-        monitors += [self.watch.follow_expiry(gateway), self._supervise(prometheus), self._bound_the_disk()]
+        monitors += [self.watch.follow_expiry(gateway), self._supervise(), self._bound_the_disk()]
         self._monitors = [self._group.create_task(monitor) for monitor in monitors]
         self.history.began = time.monotonic()
         self._cpu_s_before = cpu.seconds()
         self.processes.note("the scene begins")
         return await self.cursor(gateway, "newest")
+
+    def monitor_the_members(self) -> None:
+        self._prometheus.list_the_targets()
 
     async def cursor(self, gateway: Endpoint, end: str) -> str:
         answer = await web.ask(gateway, "GET", "/order/end")
@@ -114,8 +138,43 @@ class Stage:
         self._writers.append(self._group.create_task(writer))
 
     def read(self, name: str, readers: Sequence[Consumer], committers: int | None = None) -> Audience:
-        self.audiences.append(Audience(self.directory / f"readers-{name}", readers, committers))
-        return self.audiences[-1]
+        self._audiences[name] = Audience(self.directory / f"readers-{name}", readers, committers)
+        return self._audiences[name]
+
+    async def stop_reading(self, name: str) -> list[Reading]:
+        readings = await self._audiences[name].finish()
+        del self._audiences[name]
+        return readings
+
+    async def dismiss(self, organisation: str) -> None:
+        """Ends the applications and the gateway of an organisation that is no member any more."""
+        self.ledger.dismissed.add(organisation)
+        self.history.readings += await self.stop_reading(organisation)
+        await self.cluster.remove_gateway(organisation)
+        self.monitor_the_members()
+
+    @contextlib.contextmanager
+    def interruption(self, organisation: str, replaces_keys: bool = False) -> Iterator[None]:
+        interruption = Interruption(organisation, time.monotonic(), replaces_keys=replaces_keys)
+        self.history.interruptions.append(interruption)
+        yield
+        interruption.ended = time.monotonic()
+
+    @contextlib.asynccontextmanager
+    async def keeping_a_key(self, *organisations: str) -> AsyncIterator[None]:
+        """Each organisation appends with an idempotency key before the block, and repeats that after it."""
+        callers = [self.caller(name, self.cluster.gateways[name][0]) for name in organisations]
+        number = next(self._numbers)
+
+        async def append(is_repeat: bool) -> None:
+            for caller in callers:
+                key = f"{caller.organisation}/kept-{number}"
+                await caller.append_with_key(key, key, f'{{"id":"{key}"}}'.encode(), time.monotonic(), is_repeat)
+                caller.close()
+
+        await append(is_repeat=False)
+        yield
+        await append(is_repeat=True)
 
     async def wait_for_readers(self, place: Place) -> None:
         async def have_arrived() -> bool:
@@ -124,7 +183,7 @@ class Stage:
         await eventually(f"all readers reach {place}", have_arrived, PATIENCE_S)
 
     def slowest_reader(self) -> Place:
-        return min(audience.place for audience in self.audiences)
+        return min(audience.place for audience in self._audiences.values())
 
     async def end(self) -> None:
         """Lets the writers finish, and the readers reach a last operation that follows all others."""
@@ -134,27 +193,29 @@ class Stage:
         caller = self._callers[0]
         await caller.append_with_key(f"{caller.organisation}/last", "last", b'{"id":"last"}', time.monotonic())
         await self.wait_for_readers(self.ledger.newest)
+        await self.audit.read_the_history()
 
     def remove(self) -> None:
         shutil.rmtree(self.directory)
 
     async def _collect_readings(self) -> None:
-        results = await asyncio.gather(*(audience.finish() for audience in self.audiences), return_exceptions=True)
+        results = await asyncio.gather(*(one.finish() for one in self._audiences.values()), return_exceptions=True)
         for result in reversed(results):
             if isinstance(result, BaseException):
                 self.history.mishaps.append(Incident(time.monotonic(), str(result)))
             else:
                 self.history.readings[:0] = result
 
-    async def _supervise(self, prometheus: Prometheus) -> None:
+    async def _supervise(self) -> None:
         timeline = Timeline(self._logs / "timeline.log")
         while True:
             await asyncio.sleep(SUPERVISION_S)
-            timeline.add(self.ledger.newest.decree, self.watch.executed, [one.place.decree for one in self.audiences])
+            audiences = self._audiences.values()
+            timeline.add(self.ledger.newest.decree, self.watch.executed, [one.place.decree for one in audiences])
             self.processes.check()
-            for audience in self.audiences:
+            for audience in audiences:
                 audience.check()
-            self.history.alerts += await prometheus.new_alerts()
+            self.history.alerts += await self._prometheus.new_alerts()
 
     async def _bound_the_disk(self) -> None:
         while True:

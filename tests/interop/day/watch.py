@@ -6,7 +6,6 @@ import time
 from collections import Counter
 
 from . import web
-from .cluster import NODES
 from .history import History, Incident, Place
 from .web import Endpoint
 
@@ -28,13 +27,17 @@ async def metrics(ops: Endpoint) -> dict[str, int]:
 
 
 class Watch:
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, nodes: int) -> None:
         self._history = history
         self._term: tuple[int, int] | None = None
         self._oldest = 1
         self._leader = 0
         self._denying: set[int] = set()
-        self.executed = [0 for _ in NODES]
+        self.executed = [0] * nodes
+
+    def forget_the_leader(self) -> None:
+        """A restored cluster counts its epochs anew."""
+        self._term = None
 
     async def follow(self, node: int, ops: Endpoint) -> None:
         before: dict[str, int] = {}

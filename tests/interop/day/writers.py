@@ -31,11 +31,19 @@ class Ledger:
         # When each newest decree was acknowledged.
         self.progress: deque[tuple[float, int]] = deque(maxlen=10_000)
         self.is_closing = False
+        # The applications of these organisations have stopped.
+        self.dismissed: set[str] = set()
 
-    def acknowledge(self, last: Place) -> None:
+    def acknowledge(self, append: Append, first: Place) -> None:
+        append.place = first
+        append.acknowledged = time.monotonic()
+        last = Place(first.decree, first.position + len(append.contents) - 1)
         if last.decree > self.newest.decree:
             self.progress.append((time.monotonic(), last.decree))
         self.newest = max(self.newest, last)
+
+    def is_over_for(self, organisation: str) -> bool:
+        return self.is_closing or organisation in self.dismissed
 
     def newest_decree_before(self, moment: float) -> int:
         return next((decree for at, decree in reversed(self.progress) if at <= moment), 0)
@@ -54,27 +62,31 @@ class Caller:
         self.organisation = organisation
         self._gateway = gateway
         self._idle: list[Connection] = []
+        self.last_failure: Failure | None = None
 
     async def call(
         self, request: str, method: str, path: str, body: bytes = b"", append: Append | None = None
     ) -> Answer | None:
         """The answer with status 200, or None if the caller has given up."""
         history = self.ledger.history
-        deadline = time.monotonic() + STARVED_S
+        began = time.monotonic()
         connection = self._idle.pop() if self._idle else Connection(self._gateway)
         try:
             while True:
                 if append:
                     append.attempts += 1
+                sent = time.monotonic()
                 answer = await connection.ask(method, path, body, append.key if append else None)
                 if answer.status == 200:
                     history.successes[request] += 1
                     return answer
                 now = time.monotonic()
-                history.failures.append(Failure(now, self.organisation, request, answer.status, answer.reason, answer.text))
-                if answer.status not in RETRIED:
+                failure = Failure(now, self.organisation, request, answer.status, answer.reason, answer.text, sent)
+                history.failures.append(failure)
+                self.last_failure = failure
+                if not self._may_retry(failure):
                     return None
-                if now > deadline:
+                if now > max([began, *(one.ended for one in history.standstills)]) + STARVED_S:
                     history.starvations.append(
                         Incident(now, f"{request} of {self.organisation} had no success for {STARVED_S} s: {answer.text}")
                     )
@@ -84,14 +96,13 @@ class Caller:
             self._idle.append(connection)
 
     async def append(self, append: Append, path: str, body: bytes) -> bool:
-        self.ledger.history.appends.append(append)
+        if not append.attempts:
+            self.ledger.history.appends.append(append)
         answer = await self.call("repeat" if append.is_repeat else "append", "POST", path, body, append)
         if answer:
             fields = answer.json()
-            append.place = Place.of(fields.get("first") or fields["cursor"])
-            append.acknowledged = time.monotonic()
             append.was_called_repeat = fields["repeat"]
-            self.ledger.acknowledge(Place(append.place.decree, append.place.position + len(append.contents) - 1))
+            self.ledger.acknowledge(append, Place.of(fields.get("first") or fields["cursor"]))
         return answer is not None
 
     async def append_with_key(self, writer: str, key: str, operation: bytes, due: float, is_repeat: bool = False) -> bool:
@@ -106,6 +117,15 @@ class Caller:
     def close(self) -> None:
         for connection in self._idle:
             connection.close()
+
+    def _may_retry(self, failure: Failure) -> bool:
+        """A gateway whose keys are replaced refuses calls until it restarts."""
+        if self.organisation in self.ledger.dismissed:
+            return False
+        return failure.status in RETRIED or any(
+            failure.status == 403 and one.replaces_keys and one.organisation == self.organisation and failure.sent <= one.ended
+            for one in self.ledger.history.interruptions
+        )
 
 
 class NamedProducer:
@@ -125,8 +145,24 @@ class NamedProducer:
         """After False, the sequence is in doubt."""
         append = Append(self._caller.organisation, self.name, [Content.of(operation)], due, sequence=self._sequence)
         self._sequence += 1
+        if await self._send(append, operation):
+            return True
+        failure = self._caller.last_failure
+        is_restored = failure and failure.reason == "fenced" and self._caller.ledger.history.standstills
+        return bool(is_restored) and await self._resume(append, operation)
+
+    async def _send(self, append: Append, operation: bytes) -> bool:
         path = f"{self._path}/append?generation={self._generation}&sequence={append.sequence}"
         return await self._caller.append(append, path, operation)
+
+    async def _resume(self, append: Append, operation: bytes) -> bool:
+        """docs/producers.md, "After a restore". If `next` is lower than it may be, the append is refused."""
+        if not await self.open() or not (state := await self._caller.call("inspect", "GET", self._path)):
+            return False
+        if state.json()["next"] != self._sequence:
+            return await self._send(append, operation)
+        self._caller.ledger.acknowledge(append, Place.of(state.json()["cursor"]))
+        return True
 
 
 async def sleep_until(due: float) -> None:
@@ -146,7 +182,7 @@ async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None
     for count in itertools.count():
         due += draw.uniform(0.5, 1.5) * thinning / LIGHT_APPENDS_PER_S
         await sleep_until(due)
-        if ledger.is_closing:
+        if ledger.is_over_for(caller.organisation):
             return
         event = ledger.payloads.light(f"{name}/{count}", draw)
         if has_keys:
