@@ -215,8 +215,10 @@ class Judge(unittest.TestCase):
         for failure, replaces_keys, rules in (
             (unknown, False, []),
             (unknown._replace(status=0, sent=12, at=13), False, []),
-            (unknown._replace(status=403), True, []),
-            (unknown._replace(status=403), False, ["no_request_fails"]),
+            (unknown._replace(status=403, reason="revoked"), True, []),
+            (unknown._replace(status=403, reason="revoked"), False, ["no_request_fails"]),
+            (unknown._replace(reason="revoked"), False, ["no_request_fails"]),
+            (unknown._replace(status=403), True, ["no_request_fails"]),
             (unknown._replace(status=403, reason="quota"), True, ["no_request_fails"]),
             (unknown._replace(status=503, reason="throttled"), True, ["no_request_fails"]),
             (unknown._replace(status=409), True, ["no_request_fails"]),
@@ -242,7 +244,7 @@ class Judge(unittest.TestCase):
     def test_an_expulsion_excuses_only_that_member_from_then_on(self):
         for organisation, at, rules in ("bolt", 11, []), ("bolt", 9, ["no_request_fails"]), ("acme", 11, ["no_request_fails"]):
             self.history.expulsions.append(Expulsion("bolt", 10, 12))
-            self.history.failures.append(Failure(at, organisation, "append", 403, "", ""))
+            self.history.failures.append(Failure(at, organisation, "append", 403, "revoked", ""))
             self.breaks(*rules)
         for organisation, rules in ("bolt", []), ("cora", ["readers_finish", "no_consumer_is_cut_off", "no_request_fails"]):
             self.history.expulsions.append(Expulsion(organisation, 10, 12))

@@ -29,7 +29,6 @@ class Audit:
                 f"node {self._cluster.numbered.index(member.node)} of {name}",
                 f"admin {member.admin_id} of {name}",
                 f"client {member.client_id} of {name}, {LABEL}, with the keys {member.client_keys}",
-                *(f"client {former} of {name}" for former in member.former_admin_ids),
             }
         asker = next(reversed(self._cluster.members))
         [shown] = await self._admins.ask(asker, "show")
@@ -38,8 +37,7 @@ class Audit:
         found |= {f"admin {one['client']} of {one['member']}" for one in shown["admins"]}
         for one in await self._admins.ask(asker, "clients list"):
             if one["node"] is None and not one["admin"]:
-                details = f", {one['label']}, with the keys {one['keys']}" if one["label"] else ""
-                found.add(f"client {one['client']} of {one['member']}{details}")
+                found.add(f"client {one['client']} of {one['member']}, {one['label']}, with the keys {one['keys']}")
         self._history.comparisons.append(Comparison(time.monotonic(), expected, found))
 
     async def consumers(self, name: str) -> dict[str, Place]:

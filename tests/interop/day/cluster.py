@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import shutil
 import signal
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from . import web
@@ -33,8 +33,6 @@ class Member:
     # These are empty until an admin has looked them up.
     admin_id: str = ""
     client_id: str = ""
-    # A restore makes ordinary clients of them.
-    former_admin_ids: list[str] = field(default_factory=list)
 
 
 class Cluster:

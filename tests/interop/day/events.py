@@ -119,10 +119,8 @@ class Events:
         backlog = self._ledger.bytes_between(max(audience.place, Place.of(cursor)).decree, self._ledger.newest.decree)
         await self._lags.wait(f"{name} of {organisation}", slow_until, backlog, self._lags.spare_to_fetch, position)
         self._stage.history.readings += await self._stage.stop_reading(name)
-        member = self._cluster.members[organisation]
-        await self._cluster.run(organisation, f"consumers delete {name} --cluster {member.client_directory}")
-        # It would hold the order for the grace period.
-        await self._stage.admins.change(f"clients release {member.client_id} --consumer {name}", member.client_id, name)
+        client = self._cluster.members[organisation].client_directory
+        await self._cluster.run(organisation, f"consumers delete {name} --now --cluster {client}")
 
     async def _hold_the_oldest(self, organisation: str, name: str) -> str:
         """The oldest operation may expire before the commit arrives, as docs/retention.md says."""

@@ -21,7 +21,6 @@ from .history import (
 MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.UPGRADE, Kind.ADMISSION, Kind.EXPULSION}
 # docs/answers.md: a broken connection, a gateway that stops or lacks the cluster, and a call without an answer.
 OF_AN_INTERRUPTION = {0, 503, 504}
-FORBIDDEN = 403
 # These alerts are true once a node has been down for a minute, less one scrape and one evaluation.
 ALERTS_OF_OUTAGES = {"TwostepNodeDown", "TwostepGatewayLacksLink"}
 OUTAGE_THAT_ALERTS_S = 50
@@ -163,12 +162,12 @@ def _is_caused_by_operators(history: History, failure: Failure) -> bool:
         return event_at(history, failure.at) == Kind.RESTORE
     if failure.reason in ("throttled", "quota"):
         return False
-    if _is_expelled(history, failure.organisation, failure.at):
-        return failure.status in {*OF_AN_INTERRUPTION, FORBIDDEN}
-    return any(
-        failure.status in OF_AN_INTERRUPTION or (failure.status == FORBIDDEN and one.replaces_keys)
-        for one in _interruptions(history, failure.organisation, failure.sent, failure.at)
-    )
+    is_expelled = _is_expelled(history, failure.organisation, failure.at)
+    met = _interruptions(history, failure.organisation, failure.sent, failure.at)
+    if failure.reason == "revoked":
+        # docs/answers.md, "A revoked client".
+        return failure.status in (403, 504) and (is_expelled or any(one.replaces_keys for one in met))
+    return failure.status in OF_AN_INTERRUPTION and (is_expelled or bool(met))
 
 
 def nobody_is_shut_out(history: History) -> Iterator[str]:

@@ -21,6 +21,7 @@ FILE = "restored/cluster.toml"
 async def restore(stage: Stage, lags: Lags) -> None:
     cluster = stage.cluster
     consumers = {name: await stage.audit.consumers(name) for name in cluster.members}
+    old_admins = [member.admin_id for member in cluster.members.values()]
 
     async def move_the_client(name: str, interruption: contextlib.ExitStack) -> None:
         with interruption:
@@ -36,6 +37,8 @@ async def restore(stage: Stage, lags: Lags) -> None:
         await asyncio.gather(*(move_the_client(name, one) for name, one in interruptions.items()))
     await lags.of_readers("all readers")
     await stage.admins.sign_the_members("restored/members.toml")
+    for admin in old_admins:
+        await stage.admins.change(f"clients revoke {admin}", admin, "is revoked")
     await _wait_for_the_producers(stage)
     await stage.audit.compare_the_owners()
 
@@ -70,7 +73,6 @@ async def _back_up_and_create_keys(cluster: Cluster, name: str) -> str:
         (cluster.directory / name / role).rename(cluster.directory / name / f"{role}.old")
     member.node_keys = await cluster.run_at_node(member.node, f"keygen {name}/node --node")
     member.admin_keys = await cluster.run(name, f"keygen {name}/admin --admin")
-    member.former_admin_ids.append(member.admin_id)
     member.admin_id = ""
     node = f"{cluster.address(member.node)},{member.node_keys}"
     return f"--backup {name}/saved --member {name}={node} --admin {name}={member.admin_keys}"

@@ -123,7 +123,7 @@ class Caller:
         if self.organisation in self.ledger.dismissed:
             return False
         return failure.status in RETRIED or any(
-            failure.status == 403 and one.replaces_keys and one.organisation == self.organisation and failure.sent <= one.ended
+            failure.reason == "revoked" and one.organisation == self.organisation and failure.sent <= one.ended
             for one in self.ledger.history.interruptions
         )
 
