@@ -77,9 +77,12 @@ impl RetentionTable {
             _ if cursor.decree < last.decree => RestOfDecree::Expired,
             Some(end) if cursor.decree == last.decree => {
                 let last_index = end.saturating_sub(1);
+                // A consumer may rewind within its decree, unless admins want that erased.
+                let is_erased = last.decree <= self.erasure.shortened_in;
+                let held_below = if is_erased { last_index } else { FIRST_END };
                 if cursor.index >= last_index {
                     RestOfDecree::Empty
-                } else if self.is_consumer_before(last_index) {
+                } else if self.is_consumer_before(held_below) {
                     RestOfDecree::Readable
                 } else {
                     RestOfDecree::Expired
