@@ -103,7 +103,7 @@ impl Consortium {
 
     fn assert_powerless(&self, folder: &str) {
         for words in [
-            "client follow --from oldest --limit 1",
+            "client follow --from oldest",
             "consumers delete billing",
             "cluster show",
         ] {

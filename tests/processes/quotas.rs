@@ -218,10 +218,10 @@ fn several_admins_sign_a_new_client_with_its_quota() {
     );
     on_file("submit").refused("1 of 2 signatures");
     assert!(on_file("sign").ok().stderr.contains("may append 1B"));
-    edit(&file, "\"1B\"", "\"none\"");
+    edit(&file, "bytes = 1", "bytes = 9");
     on_file("submit").refused("does not verify");
     assert_eq!(listed(&testnet, &keys), None);
-    edit(&file, "\"none\"", "\"1B\"");
+    edit(&file, "bytes = 9", "bytes = 1");
     on_file("submit").ok();
     assert!(on_file("submit").ok().stderr.contains("already"));
     testnet.call(&folder, "put a 1").ok();

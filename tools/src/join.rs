@@ -159,8 +159,12 @@ fn show_file(cluster: &ClusterFile) {
     } else {
         "NOT encrypted"
     };
+    let inherited = match cluster.backup {
+        Some(_) => ", and so may those that the cluster keeps from its backup",
+        None => "",
+    };
     print_notice!(
-        "Besides the admins, {others} clients may read and write. Connections are {links}."
+        "Besides the admins, {others} clients may read and write{inherited}. Connections are {links}."
     );
     for (client, _) in clients.iter().filter(|(_, entry)| entry.trusted) {
         print_notice!("The nodes trust client {client}: if it lies, it can stop the order.");

@@ -66,7 +66,9 @@ pub fn propose(
     let folder = connection.folder()?;
     show_edits(&folder.cluster, &edits, &Ownership::read(connection)?)?;
     quota::warn_of_retention(connection, &edits)?;
-    if connection.with_session(async |client, session| holds(client, session, &edits).await)? {
+    if connection
+        .with_session(async |client, session| holds(connection, client, session, &edits).await)?
+    {
         return Ok(show_done(&edits));
     }
     let is_final = |edit: &Edit| {
@@ -145,7 +147,7 @@ pub fn submit(
                 print_notice!("this change is ordered already. It begins once its new nodes, if any, have joined");
                 return wait_for_epoch(connection, client, session, epoch, &waiting.bytes).await;
             }
-            match holds(client, session, edits).await? {
+            match holds(connection, client, session, edits).await? {
                 true => Ok(show_done(edits)),
                 false => order(connection, client, session, signed).await,
             }
@@ -179,7 +181,12 @@ fn successor_in(edits: &[Edit]) -> Option<&[u8]> {
 }
 
 /// Whether the cluster is as these edits want it.
-async fn holds(admin: &Client, session: &Session, edits: &[Edit]) -> Result<bool> {
+async fn holds(
+    connection: &Connection,
+    admin: &Client,
+    session: &Session,
+    edits: &[Edit],
+) -> Result<bool> {
     let ownership = Ownership::ask(admin, session).await?;
     let names = &ownership.names;
     for edit in edits {
@@ -205,10 +212,9 @@ async fn holds(admin: &Client, session: &Session, edits: &[Edit]) -> Result<bool
                 ownership.member_of_node(NodeId(*node)) == Some(member)
             }
             Edit::NextEpoch { successor } => {
-                let births = admin.cluster().births;
-                births
-                    .iter()
-                    .any(|birth| *birth.successor == *successor.as_bytes())
+                let (folder, seen) = (connection.folder()?, admin.cluster().births);
+                let mut births = folder.births().iter().chain(seen.iter());
+                births.any(|birth| *birth.successor == *successor.as_bytes())
             }
             Edit::Expel { member } => !ownership.members.contains_key(member),
             Edit::Rekey { client, new } => {

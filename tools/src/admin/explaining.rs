@@ -168,7 +168,7 @@ fn show_losses(ownership: &Ownership) {
         ),
     };
     print_notice!(
-        "  this deletes its producers, consumers and quota, but not what it has appended. {backlog}"
+        "  a revoked client loses its producers, consumers and quota, but what it has appended stays. {backlog}"
     );
 }
 
