@@ -21,59 +21,78 @@ pub(crate) struct Grace {
     until: u64,
 }
 
+/// A name that is deleted several times has several places, because the earlier ones may be overrun.
+type Key = (ConsumerId, Place);
+
+const FIRST: Place = Place {
+    decree: 0,
+    index: 0,
+};
+
 #[derive(Debug, Default)]
 pub(crate) struct Graces {
-    all: BTreeMap<ConsumerId, Grace>,
+    all: BTreeMap<Key, Grace>,
     /// Indexes of `all`.
-    by_decree: BTreeSet<(u64, ConsumerId)>,
-    by_end: BTreeSet<(u64, ConsumerId)>,
+    by_decree: BTreeSet<(u64, Key)>,
+    by_end: BTreeSet<(u64, Key)>,
     by_client: BTreeSet<([u8; 16], Place, String)>,
 }
 
 impl Graces {
     pub fn all(&self) -> impl Iterator<Item = (&ConsumerId, &Grace)> {
-        self.all.iter()
+        self.all.iter().map(|((id, _), grace)| (id, grace))
     }
 
-    /// A client with too many loses the one that holds least. No client loses one to another.
-    pub(super) fn begin(&mut self, id: ConsumerId, place: Place, now: Timestamp) {
-        let place = self
-            .remove(&id)
-            .map_or(place, |earlier| earlier.place.min(place));
+    /// A client with too many loses the one that holds least: one before the `expired` decree, or else
+    /// its newest. No client loses one to another.
+    pub(super) fn begin(&mut self, id: ConsumerId, place: Place, now: Timestamp, expired: u64) {
         let client = id.client;
         let until = (now + GRACE_PERIOD).0;
         self.insert(id, Grace { place, until });
-        let own = self.of_client(client);
-        if own.len() > NAMES_MAX || own.len() > 1 && self.all.len() > ALL_NAMES_MAX {
-            self.remove(&own[own.len() - 1]);
+        let own = self.keys_of(client);
+        if let [oldest, .., newest] = &own[..]
+            && (own.len() > NAMES_MAX || self.all.len() > ALL_NAMES_MAX)
+        {
+            let is_overrun = oldest.1.decree < expired;
+            self.remove(if is_overrun { oldest } else { newest });
         }
     }
 
-    /// Ascending by place.
     pub(super) fn of_client(&self, client: [u8; 16]) -> Vec<ConsumerId> {
-        let first = Place {
-            decree: 0,
-            index: 0,
-        };
-        let later = self.by_client.range((client, first, String::new())..);
+        self.keys_of(client).into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Ascending by place.
+    fn keys_of(&self, client: [u8; 16]) -> Vec<Key> {
+        let later = self.by_client.range((client, FIRST, String::new())..);
         let own = later.take_while(|(other, ..)| *other == client);
-        own.map(|(.., name)| ConsumerId {
-            name: name.clone(),
-            client,
+        own.map(|(_, place, name)| {
+            let name = name.clone();
+            (ConsumerId { name, client }, *place)
         })
         .collect()
     }
 
-    /// A consumer of this name stands at `place` again. Before that place, the backlog stays.
-    pub(super) fn on_commit(&mut self, id: &ConsumerId, place: Place) {
-        if self.all.get(id).is_some_and(|grace| place <= grace.place) {
-            self.remove(id);
+    /// A consumer of this name stands at `place` again. Before that place, the backlog stays. Returns
+    /// whether a grace has ended.
+    pub(super) fn on_commit(&mut self, id: &ConsumerId, place: Place) -> bool {
+        if self.all.is_empty() {
+            return false;
         }
+        let later = self.all.range((id.clone(), place)..).map(|(key, _)| key);
+        let ended = Vec::from_iter(later.take_while(|(other, _)| other == id).cloned());
+        ended.iter().for_each(|key| self.remove(key));
+        !ended.is_empty()
+    }
+
+    /// Returns whether the name had any place.
+    pub(super) fn release(&mut self, id: &ConsumerId) -> bool {
+        self.on_commit(id, FIRST)
     }
 
     pub(super) fn expire(&mut self, now: Timestamp) {
-        while let Some((_, id)) = self.by_end.first().filter(|(until, _)| *until <= now.0) {
-            self.remove(&id.clone());
+        while let Some((_, key)) = self.by_end.first().filter(|(until, _)| *until <= now.0) {
+            self.remove(&key.clone());
         }
     }
 
@@ -84,7 +103,7 @@ impl Graces {
     /// Admins have set the agreed time back.
     pub(super) fn set_back(&mut self, now: Timestamp) {
         let latest = (now + GRACE_PERIOD).0;
-        for (id, grace) in std::mem::take(self).all {
+        for ((id, _), grace) in std::mem::take(self).all {
             let until = grace.until.min(latest);
             self.insert(id, Grace { until, ..grace });
         }
@@ -92,30 +111,81 @@ impl Graces {
 
     /// The first decree from this one on in which a deleted consumer stood.
     pub(super) fn first_from(&self, decree: u64) -> Option<u64> {
-        let mut later = self.by_decree.range((decree, ConsumerId::default())..);
-        later.next().map(|(decree, _)| *decree)
+        self.places_from(decree).next().map(|place| place.decree)
     }
 
     pub(super) fn places_in(&self, decree: u64) -> impl Iterator<Item = Place> {
-        let later = self.by_decree.range((decree, ConsumerId::default())..);
-        let within = later.take_while(move |(at, _)| *at == decree);
-        within.map(|(_, id)| self.all[id].place)
+        self.places_from(decree)
+            .take_while(move |place| place.decree == decree)
+    }
+
+    fn places_from(&self, decree: u64) -> impl Iterator<Item = Place> {
+        let first = (decree, (ConsumerId::default(), FIRST));
+        self.by_decree.range(first..).map(|(_, (_, place))| *place)
     }
 
     pub fn insert(&mut self, id: ConsumerId, grace: Grace) {
-        self.by_decree.insert((grace.place.decree, id.clone()));
-        self.by_end.insert((grace.until, id.clone()));
-        self.by_client
-            .insert((id.client, grace.place, id.name.clone()));
-        self.all.insert(id, grace);
+        let by_client = (id.client, grace.place, id.name.clone());
+        let key = (id, grace.place);
+        self.remove(&key);
+        self.by_decree.insert((grace.place.decree, key.clone()));
+        self.by_end.insert((grace.until, key.clone()));
+        self.by_client.insert(by_client);
+        self.all.insert(key, grace);
     }
 
-    pub(super) fn remove(&mut self, id: &ConsumerId) -> Option<Grace> {
-        let grace = self.all.remove(id)?;
-        self.by_decree.remove(&(grace.place.decree, id.clone()));
-        self.by_end.remove(&(grace.until, id.clone()));
-        self.by_client
-            .remove(&(id.client, grace.place, id.name.clone()));
-        Some(grace)
+    fn remove(&mut self, key: &Key) {
+        let (Some(grace), (id, place)) = (self.all.remove(key), key) else {
+            return;
+        };
+        self.by_decree.remove(&(place.decree, key.clone()));
+        self.by_end.remove(&(grace.until, key.clone()));
+        self.by_client.remove(&(id.client, *place, id.name.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id() -> ConsumerId {
+        ConsumerId {
+            name: "index".to_owned(),
+            client: [1; 16],
+        }
+    }
+
+    fn place(decree: u64) -> Place {
+        Place { decree, index: 0 }
+    }
+
+    #[test]
+    fn a_second_deletion_holds_its_backlog_although_the_first_place_is_overrun() {
+        let mut graces = Graces::default();
+        graces.begin(id(), place(10), Timestamp(1), 0);
+        assert!(!graces.on_commit(&id(), place(50)));
+        graces.begin(id(), place(50), Timestamp(2), 0);
+        assert_eq!(
+            [0, 11].map(|it| graces.first_from(it)),
+            [Some(10), Some(50)]
+        );
+        assert!(graces.on_commit(&id(), place(20)));
+        assert_eq!([0, 11].map(|it| graces.first_from(it)), [Some(10), None]);
+        assert!(graces.release(&id()));
+        assert_eq!((graces.first_from(0), graces.next_end()), (None, None));
+    }
+
+    #[test]
+    fn a_client_with_too_many_places_loses_an_overrun_one_before_its_newest() {
+        let most = NAMES_MAX as u64;
+        for (expired, first, last) in [(1, 1, None), (2, 2, Some(most + 1))] {
+            let mut graces = Graces::default();
+            for decree in 1..=most + 1 {
+                graces.begin(id(), place(decree), Timestamp(1), expired);
+            }
+            assert_eq!(graces.all().count(), NAMES_MAX);
+            assert_eq!(graces.first_from(0), Some(first));
+            assert_eq!(graces.first_from(most + 1), last);
+        }
     }
 }

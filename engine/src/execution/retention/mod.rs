@@ -158,7 +158,8 @@ impl RetentionTable {
     fn delete(&mut self, id: &ConsumerId, grace_from: Option<Timestamp>) -> bool {
         let deleted = self.consumers.remove(id);
         if let Some((consumer, now)) = deleted.as_ref().zip(grace_from) {
-            self.graces.begin(id.clone(), consumer.place, now);
+            let expired = self.head.marks.expired.decree;
+            self.graces.begin(id.clone(), consumer.place, now, expired);
         }
         deleted.is_some()
     }
@@ -176,7 +177,7 @@ impl RetentionTable {
         };
         let mut was_held = false;
         for id in &ids {
-            was_held |= self.delete(id, None) | self.graces.remove(id).is_some();
+            was_held |= self.delete(id, None) | self.graces.release(id);
         }
         was_held
     }
