@@ -18,6 +18,7 @@
 //! it. `model/clocks.rs` has the clocks of mode `lean`. `model/tentative.rs` searches chains of
 //! tentative answers. `model/late_copies.rs` has appends that outlive their keys, and
 //! `model/producers.rs` named producers. `model/usage.rs` has the debts of the gate.
+//! `model/keys/` has clients that get new keys, and a member that resists its expulsion.
 //! `model/salvage.rs` settles a decree from the votes of a
 //! few survivors. The rest of this page is about one decree in modes `fab` and `crash`.
 //!
@@ -85,6 +86,12 @@ mod counterexample;
 mod decree;
 mod forgetful;
 mod form;
+mod keys {
+    mod expulsion;
+    mod rotation;
+    mod rules;
+    mod scene;
+}
 mod late_copies;
 mod lean {
     mod acceptor;
