@@ -61,6 +61,8 @@ pub struct SimClient {
     core: ClientCore,
     load: ClientLoad,
     place: usize,
+    /// That of its first keys.
+    id: ClientId,
     identity: Arc<Identity>,
     /// Whether it has ended for good.
     pub gone: bool,
@@ -253,6 +255,7 @@ impl SimClient {
             core,
             load,
             place,
+            id: identity.public().client_id(),
             identity,
             gone: false,
             revoked: false,
@@ -319,7 +322,16 @@ impl SimClient {
     }
 
     pub fn id(&self) -> ClientId {
+        self.id
+    }
+
+    /// The id of its present keys, by which its links know it.
+    pub(crate) fn keys(&self) -> ClientId {
         self.core.client()
+    }
+
+    pub(crate) fn identity(&self) -> Arc<Identity> {
+        Arc::clone(&self.identity)
     }
 
     /// What its wall clock shows: the earliest or the latest time of a correct one.

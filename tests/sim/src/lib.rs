@@ -78,7 +78,7 @@ pub mod __private {
     use crate::scenario::Mix;
     pub use crate::scenario::day::{Burst, Day, DayEvent};
     pub use crate::scenario::layout::{Layout, ScenarioInLayout};
-    pub use crate::scenario::resources::{Resources, SignatureCosts};
+    pub use crate::scenario::resources::{Flaw, MembersPlan, Resources, SignatureCosts};
     use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
@@ -93,6 +93,17 @@ pub mod __private {
     /// What `twostep sim --faults all` runs for a seed.
     pub fn draw_mixed(mix: &Mix, seed: u64) -> ScenarioInLayout {
         mix.draw(seed)
+    }
+
+    /// The same world before the seed draws members.
+    pub fn draw_without_members(mix: &Mix, seed: u64) -> ScenarioInLayout {
+        mix.draw_without_members(seed)
+    }
+
+    /// # Errors
+    /// If what users have seen so far breaks a guarantee.
+    pub fn judge_guarantees(world: &mut World<'_>) -> Result<(), crate::checkers::Violation> {
+        world.judge_guarantees()
     }
 
     /// The ordinary day of a seed, also if [`draw_mixed`] gives that seed another world.

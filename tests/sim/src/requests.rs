@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::producers::ProducerRequest;
 use twostep_engine::execution::notes::ExecutedDecree;
-use twostep_engine::message::batch::{Request, RequestKind};
+use twostep_engine::message::batch::{BundleView, Request, RequestKind};
 use twostep_engine::message::part::Append;
 use twostep_engine::types::{ClientId, Seq, SessionId};
 
 pub(crate) struct OrderedRequest<'a> {
     pub client: ClientId,
+    /// The digested bytes of its bundle.
+    pub bundle: &'a [u8],
     pub request: Request<'a>,
     pub index: u32,
     /// The head of the batch that the request belongs to.
@@ -35,14 +37,18 @@ pub(crate) enum CallName {
     },
 }
 
+/// Leaves out the marks of new keys. Each request has the client that followers of all releases report.
 pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
     let mut streamed = BTreeMap::new();
     decree.operations(|index, _, operation| drop(streamed.insert(index, operation.to_vec())));
     let mut all: Vec<OrderedRequest<'_>> = Vec::new();
+    let mut indexes = 0..;
     for bundle in decree.batch.bundles() {
         let first = all.len();
-        for request in bundle.requests() {
-            let index = u32::try_from(all.len()).expect("a decree has fewer requests");
+        for (request, index) in bundle.requests().zip(&mut indexes) {
+            if all.len() == first && is_key_mark(&request) {
+                continue;
+            }
             let before = all[first..].last().filter(|before| {
                 (before.head.is_some() || before.is_named)
                     && request.kind == RequestKind::Operation
@@ -51,6 +57,7 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
             });
             all.push(OrderedRequest {
                 client: bundle.client,
+                bundle: digested_bytes(&bundle),
                 request,
                 index,
                 head: before.map_or(BatchHead::of(&request), |before| before.head),
@@ -61,6 +68,18 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
         }
     }
     all
+}
+
+/// A bundle without its frame and its authenticator.
+pub(crate) fn digested_bytes<'a>(bundle: &BundleView<'a>) -> &'a [u8] {
+    let (frame, rest) = bundle.encoded().split_at(4 + 1 + 2);
+    let len = frame.first_chunk().map(|len| u32::from_le_bytes(*len));
+    &rest[..len.expect("the frame begins with it") as usize]
+}
+
+fn is_key_mark(request: &Request<'_>) -> bool {
+    (request.kind, request.session, request.seq) == (RequestKind::Admin, SessionId::NONE, Seq(0))
+        && matches!(request.operation, [b'k', keys @ ..] if keys.len() == 16)
 }
 
 impl OrderedRequest<'_> {

@@ -10,6 +10,7 @@ pub(crate) mod day;
 mod epochs;
 pub(crate) mod layout;
 mod links;
+mod members;
 mod mix;
 mod producers;
 mod rare_lies;

@@ -38,6 +38,7 @@ mod last_reader;
 mod late_messages;
 mod lives;
 mod long_order;
+mod members;
 mod mirror;
 pub(crate) mod missing_links;
 mod node;
@@ -88,6 +89,7 @@ use self::epochs::Epochs;
 use self::judging::Judging;
 pub(crate) use self::last_reader::Unread;
 use self::late_messages::LateMessages;
+use self::members::Members;
 use self::mirror::SimMirror;
 use self::node::Node;
 use self::operator::Operator;
@@ -138,6 +140,7 @@ pub struct World<'f> {
     late: Option<LateMessages>,
     producers: Producers,
     retaining: Retaining,
+    members: Members,
     key_limits: KeyLimits,
     mirror: Option<SimMirror>,
     watch: Option<SimWatch>,
@@ -287,13 +290,18 @@ impl<'f> World<'f> {
         } else {
             0..0
         };
-        let retaining = if has_operator {
+        let mut retaining = if has_operator {
             Retaining::draw(&mut scenario, seed)
         } else {
             Retaining::plain(seed)
         };
+        if resources.members.is_some() {
+            retaining.add_consumers();
+        }
+        let next_place = scenario.clients.count + usize::from(retaining.hostile.is_some());
+        let members = Members::new(resources.members, &mut scenario, next_place, seed);
         let (model, f, roles) = (scenario.model, scenario.f, layout.roles(&scenario));
-        let configuration = Arc::new(first_configuration(&scenario, layout, &retaining));
+        let configuration = Arc::new(first_configuration(&scenario, layout, &retaining, &members));
         let mix = scenario.clients.mix;
         let (nodes, byzantine) = (roles.len() + scenario.spares, factory.byzantine());
         let first = Membership { model, f, roles };
@@ -336,6 +344,7 @@ impl<'f> World<'f> {
             late: None,
             producers: Producers::new(seed),
             retaining,
+            members,
             key_limits: KeyLimits::STATED,
             mirror: None,
             watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),
@@ -412,6 +421,7 @@ impl<'f> World<'f> {
             world.draw_distance(seed);
             world.add_hostile_client(seed);
         }
+        world.add_members(seed);
         for id in (0..nodes).map(node_id) {
             let mut node = world.new_node(id, seed);
             world.retaining.add_node(id, &mut node.options);
@@ -484,6 +494,7 @@ fn first_configuration(
     scenario: &Scenario,
     layout: Layout,
     retaining: &Retaining,
+    members: &Members,
 ) -> Configuration {
     let configuration = configuration_of(
         scenario.model,
@@ -504,13 +515,14 @@ fn first_configuration(
         trusted: is_trusted(place),
         ..ClientEntry::new(client_identity(place).public())
     });
-    let clients = ClientDirectory::new(entries.chain(hostile));
+    let clients = ClientDirectory::new(entries.chain(hostile).chain(members.first_client()));
     let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
     let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || retaining.needs_admin();
     let admins = has_admin.then(|| Admins {
         identities: vec![client_identity(0).public()],
         needed: 1,
     });
+    let admins = members.first_admins().or(admins);
     let configuration =
         configuration.and_then(|one| one.with_clients(clients, admins.unwrap_or_default()));
     configuration.expect("a scenario's numbers fit each other")

@@ -5,13 +5,13 @@ mod plain;
 mod progress;
 
 use twostep_engine::__private::record_marks;
-use twostep_sim::__private::draw_mixed;
+use twostep_sim::__private::draw_without_members;
 use twostep_sim::runner::SeedReport;
 use twostep_sim::scenario::Mix;
 
-/// These seeds found their faults with the real allowances and without quotas.
+/// These seeds found their faults with the real allowances and without quotas or members.
 fn run(seed: u64) -> SeedReport {
-    let mut drawn = draw_mixed(&Mix::default(), seed);
+    let mut drawn = draw_without_members(&Mix::default(), seed);
     drawn.resources.allowances = None;
     drawn.resources.has_quotas = false;
     drawn.run(seed)

@@ -54,6 +54,7 @@
 //! | `launderer` | proposer | hands its late periods to the proposer before it, and leads again after that one | a leader keeps its late periods (4) |
 //! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
 //! | `replaying-censor` | proposer | orders the old bundles of one client, and none of its new ones | proposers time one retry of that client (gate.md) |
+//! | `late-orderer` | proposer | holds the bundles of replaced keys, and orders them late | learners know the keys by the mark (members.md) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
@@ -77,6 +78,7 @@ pub mod nodes;
 mod pacing;
 pub mod padding;
 pub mod rejoining;
+mod relisting;
 mod reordering;
 mod replaying;
 pub mod replica;
@@ -110,6 +112,7 @@ use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
 use self::pacing::PaceLiar;
 use self::padding::{SnapshotWithholder, TagPadder};
 use self::rejoining::{BirthForger, PromiseLiar};
+use self::relisting::LateOrderer;
 use self::reordering::Reorderer;
 use self::replaying::ReplayingCensor;
 use self::replica::Context;
@@ -207,6 +210,8 @@ pub(crate) const SEEMS_BUSY: &str = "busy-hoarder";
 /// It holds calls only as long as the bytes of its accomplice explain.
 pub(crate) const STAYS_BUSY: &str = "heir";
 
+pub(crate) const LATE_ORDERER: &str = "late-orderer";
+
 /// Only tests play these.
 const DIRECTED: &[Entry] = &[
     entry("busy-holder", proposer, make::<SeemsBusy<90>>),
@@ -220,7 +225,8 @@ const DIRECTED: &[Entry] = &[
 ];
 
 /// These need a world that suits them, so only the mixed draw has them.
-const SCHEMES: [Entry; 8] = [
+const SCHEMES: [Entry; 9] = [
+    entry(LATE_ORDERER, proposer, make::<LateOrderer>),
     entry("snapshot-withholder", learner, make::<SnapshotWithholder>),
     entry(SEEMS_BUSY, proposer, make::<SeemsBusy<1500>>),
     entry("slow-source", learner, make::<SlowSource>),

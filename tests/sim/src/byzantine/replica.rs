@@ -9,6 +9,7 @@ use twostep_engine::configuration::Configuration;
 use twostep_engine::machine::{Asker, Effects, Event, Input, Machine, To};
 use twostep_engine::message::batch::{Authenticator, Batch, Bundle, Malformed, TAG_BYTES};
 use twostep_engine::message::{Message, Seal, Status, wire};
+use twostep_engine::protocol::client_auth::verifier::RequestVerifier;
 use twostep_engine::protocol::ordering::vote::Vote;
 use twostep_engine::protocol::seals::SealKeys;
 use twostep_engine::protocol::{Replica, Setup};
@@ -18,9 +19,10 @@ use twostep_engine::types::{
 use twostep_net::pool::{Body, Pool};
 
 use super::collusion::Collusion;
-use super::{Strategy, proposal};
+use super::{LATE_ORDERER, Strategy, proposal};
 use crate::factory::replica;
 use crate::random::Random;
+use crate::topology::verifier;
 
 /// What a strategy can use: the public configuration, the keys of its own node, and the state of
 /// its replica.
@@ -37,6 +39,8 @@ pub struct LocalNode {
     pub low: Decree,
     /// Makes another replica with the same key; none in a real process.
     pub setup: Option<Setup>,
+    /// That of the replica inside, if it does not follow the host's list of clients.
+    pub(super) own_verifier: Option<Arc<RequestVerifier>>,
     scope: Scope,
     identity: Arc<Identity>,
     seals: Option<SealKeys>,
@@ -67,6 +71,7 @@ impl LocalNode {
             low: Decree::NONE,
             body: None,
             setup: None,
+            own_verifier: None,
         }
     }
 
@@ -335,13 +340,15 @@ pub struct ByzantineReplica {
 
 impl ByzantineReplica {
     pub fn new(
-        setup: Setup,
+        mut setup: Setup,
         strategies: Strategies,
         collusion: Arc<Mutex<Collusion>>,
         random: Random,
     ) -> ByzantineReplica {
+        let relists = strategies.iter().any(|(name, _)| *name == LATE_ORDERER);
         let node = LocalNode {
             setup: Some(setup.clone()),
+            own_verifier: relists.then(|| verifier(&setup.configuration, setup.me)),
             ..LocalNode::new(
                 Arc::clone(&setup.configuration),
                 setup.me,
@@ -350,6 +357,9 @@ impl ByzantineReplica {
                 setup.pool.clone(),
             )
         };
+        if let Some(own) = &node.own_verifier {
+            setup.verifier = Arc::clone(own);
+        }
         let mut replica = ByzantineReplica::around(replica(setup), node, collusion, random);
         replica.play(strategies);
         replica

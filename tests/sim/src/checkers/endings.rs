@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twostep_engine::__private::quotas::ClusterRequest;
+use twostep_engine::__private::quotas::{ClusterRequest, Edit};
 use twostep_engine::configuration::{Configuration, Successor};
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange};
 use twostep_engine::message::{Birth, Checkpoint, Ending};
@@ -61,7 +61,15 @@ impl EndingChecker {
             _ => {}
         }
         if let Some(ClusterRequest::Change { change, .. }) = ClusterRequest::parse(request) {
-            self.number = self.number.max(change.number);
+            let planned = change.edits.into_iter().find_map(|edit| match edit {
+                Edit::NextEpoch { successor } => Some(Change::NextEpoch(successor.into_bytes())),
+                _ => None,
+            });
+            let number = change.number;
+            match planned {
+                Some(change) => self.change(decree, NumberedChange { number, change }, now),
+                None => self.number = self.number.max(number),
+            }
         }
         let Some(plan) = &mut self.plan else { return };
         barred.retain(|client| !plan.new.contains(client));

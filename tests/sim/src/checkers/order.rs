@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use twostep_engine::__private::members::by_keys;
 use twostep_engine::message::batch::{Batch, BundleView, Request};
 use twostep_engine::types::{ClientId, Decree, NodeId, Value};
 
@@ -94,7 +95,7 @@ impl OrderChecker {
 
     /// Clients allow any batch of their requests.
     fn check_submitted(&self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
-        for bundle in batch.bundles() {
+        for bundle in batch.bundles().map(by_keys) {
             for request in bundle.requests() {
                 let digest = request_digest(bundle.client, &request);
                 if !self.submitted.contains(&digest) {

@@ -1,7 +1,9 @@
 //! The processes of a simulated client: how they die, and how long they wait for an answer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use twostep_crypto::Identity;
 use twostep_engine::__private::quotas::QuotaWatch;
 use twostep_engine::client::call_history;
 use twostep_engine::types::Time;
@@ -55,6 +57,13 @@ impl SimClient {
         let links = self.core.links();
         self.replace_process(now);
         links.iter().for_each(|node| self.core.link_up(node));
+    }
+
+    /// The same, but the new process has other keys, and so other links.
+    pub(crate) fn return_with(&mut self, identity: Arc<Identity>, now: Time) {
+        self.identity = identity;
+        self.link += 1;
+        self.die_and_return(now);
     }
 
     /// From now on the client has the deadline of its load.

@@ -106,6 +106,7 @@ pub(super) fn draw(seed: u64) -> (Scenario, Resources, Day) {
     let mut day = Day::draw(link_rate, is_crowded, random);
     let mut waste = Random::fork(seed, "allowances of the day");
     let resources = Resources {
+        members: None,
         allowances: waste.chance(700).then(|| day.draw_allowances(&mut waste)),
         has_quotas: false,
         disk_bytes: Some(if is_crowded {

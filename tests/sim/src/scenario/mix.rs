@@ -30,6 +30,10 @@ impl Mix {
     }
 
     pub(crate) fn draw(&self, seed: u64) -> ScenarioInLayout {
+        self.draw_without_members(seed).draw_members(seed)
+    }
+
+    pub(crate) fn draw_without_members(&self, seed: u64) -> ScenarioInLayout {
         if self.allows_day() && Random::fork(seed, "mix day").chance(DAYS_PER_MILLE) {
             return ScenarioInLayout::of_day(seed);
         }

@@ -51,7 +51,8 @@ impl Scenario {
         }
     }
 
-    fn add_batch_skipper(&mut self) {
+    /// It takes the place of the other faulty nodes, unless it lies already.
+    pub(super) fn let_first_node_lie(&mut self) {
         if !self.first_node_lies() {
             self.remove_faulty_nodes();
             // A wrong clock counts among the f, too.
@@ -67,6 +68,10 @@ impl Scenario {
                 strategies: Vec::new(),
             });
         }
+    }
+
+    fn add_batch_skipper(&mut self) {
+        self.let_first_node_lie();
         self.mislead_learners("batch-skipper");
         // Faults strike by the count of calls. Few other calls leave the liar more rounds before them.
         self.clients.pipeline = 1;

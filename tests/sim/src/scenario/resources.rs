@@ -25,6 +25,27 @@ pub struct Resources {
     pub allowances: Option<Allowances>,
     /// Whether the admin of a mixed world gives a client small quotas.
     pub has_quotas: bool,
+    pub members: Option<MembersPlan>,
+}
+
+/// The admins name members as soon as the cluster has protocol version 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MembersPlan {
+    /// How many of the three admins must sign a change: 1 or 2.
+    pub signatures: usize,
+    /// How many requests the hostile admin sends without a pause.
+    pub hostile_requests: u32,
+    /// No seed draws one.
+    pub flaw: Option<Flaw>,
+}
+
+/// A world that acts as if the cluster had a wrong rule. The oracles must find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// Mode `crash`: nodes believe the mark of a bundle, whichever link has brought it.
+    UncheckedMark,
+    /// What a member does alone counts among the signed changes.
+    OneCounter,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +67,7 @@ impl Resources {
                 .chance(SMALL_ALLOWANCES_PER_MILLE)
                 .then(|| small_allowances(scenario.tuning.t0, &mut waste)),
             has_quotas: Random::fork(seed, "mix quotas").chance(QUOTAS_PER_MILLE),
+            members: None,
             disk_bytes: disks
                 .chance(SMALL_DISKS_PER_MILLE)
                 .then(|| disks.between(128, 512) << 20),

@@ -22,7 +22,7 @@ use crate::membership::{Candidates, Membership};
 use crate::random::Random;
 use crate::scenario::layout::Layout;
 use crate::scenario::{FaultKind, Scenario};
-use crate::topology::{client_identity, node_id, node_identity};
+use crate::topology::{node_id, node_identity};
 
 pub(super) struct Admin {
     random: Random,
@@ -180,9 +180,13 @@ impl World<'_> {
             kept.push(execution.decree.clone());
         }
         let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
+        let hostile = self.members.hostile_admin();
         self.history
             .follow(&execution, &mut |client, request, barred| {
-                endings.request(decree, (client, request), cluster, barred);
+                // The oracle of the members demands that its changes are refused.
+                if Some(client) != hostile {
+                    endings.request(decree, (client, request), cluster, barred);
+                }
             })?;
         endings.finish(decree, cluster);
         self.cut_late_learner_off();
@@ -213,6 +217,7 @@ impl World<'_> {
             }
         }
         self.revoke_if_due();
+        self.draw_for_members();
         Ok(())
     }
 
@@ -220,7 +225,9 @@ impl World<'_> {
     fn follow_plan(&mut self, ordered: &[(ClientId, Vec<u8>)]) {
         let plan = self.statements.endings.plan.as_ref();
         let absent = plan.map(|plan| plan.absent.clone()).unwrap_or_default();
-        let first = self.scenario.clients.count + usize::from(self.retaining.hostile.is_some());
+        let first = self.scenario.clients.count
+            + usize::from(self.retaining.hostile.is_some())
+            + usize::from(self.members.are_drawn());
         for client in &mut self.clients[first..] {
             client.gone |= absent.is_empty();
             if ordered.iter().any(|(sender, _)| *sender == client.id()) {
@@ -315,17 +322,28 @@ impl World<'_> {
             self.admin.held = Some(change);
             return;
         }
+        if let Some(edits) = self.edits_around(&change) {
+            return self.send_edits(edits);
+        }
         let number = self.next_change_number();
         let numbered = NumberedChange { number, change };
-        let signature = numbered.sign(&self.configuration.shared_scope(), &client_identity(0));
+        let (scope, signers) = (self.configuration.shared_scope(), self.members.signers());
+        let signatures = signers
+            .iter()
+            .map(|admin| numbered.sign(&scope, admin))
+            .collect();
         let request = AdminRequest::Change(SignedChange {
             numbered,
-            signatures: vec![signature],
+            signatures,
         });
         self.send_as_admin(request.to_bytes());
     }
 
     pub(super) fn next_change_number(&self) -> u64 {
+        // Nodes may have executed more or less than the world has judged.
+        if self.members.are_drawn() {
+            return self.members.signed_among(self.judging.changes()) + 1;
+        }
         let changes = self.nodes.0.iter().map(|host| host.changes);
         changes.fold(self.statements.endings.number, u64::max) + 1
     }
@@ -333,6 +351,7 @@ impl World<'_> {
     /// The admin repeats the request until it is ordered.
     pub(super) fn send_as_admin(&mut self, request: Vec<u8>) {
         self.admin.sent = Some(request.clone());
+        self.alert_hostile_admin();
         self.clients[0].administer(request);
         self.schedule_turn(0, self.now);
     }

@@ -109,6 +109,7 @@ impl World<'_> {
             ClientAction::Send(ClientMessage { to, bytes, bundle }) => {
                 if let Some(bundle) = &bundle {
                     self.order.submitted(&bundle.view());
+                    self.note_maker(client, bundle);
                     self.charge_client(client, bundle);
                     if self.holds_back(client, bundle, &bytes)
                         || self.holds_back_producer(client, bundle, &bytes)

@@ -1,6 +1,6 @@
 //! Puts messages and events into the queue, and hands those that are due to their receivers.
 
-use twostep_engine::types::{NodeId, Time};
+use twostep_engine::types::{NodeId, Party, Time};
 use twostep_net::pool::Body;
 
 use super::World;
@@ -47,6 +47,12 @@ impl World<'_> {
                     self.arrive_at_node(from, node, (epoch, &bytes))
                 }
                 NodeEvent::AboutOrder(from, bytes) => self.receive_about_order(from, node, &bytes),
+                NodeEvent::FromKeys(keys, epoch, bytes) if epoch == self.nodes[node].epoch => {
+                    self.trace
+                        .line(|| format!("{keys:?} → n{}: Submit", node.0));
+                    self.receive_bytes(node, Party::Client(keys), (epoch, &bytes))
+                }
+                NodeEvent::FromKeys(..) => Ok(()),
                 NodeEvent::Begin => self.begin(node, true),
                 NodeEvent::Tick => self.tick(node),
                 NodeEvent::Task(task) => self.run_task(node, task),

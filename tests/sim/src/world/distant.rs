@@ -21,7 +21,6 @@ use crate::checkers::Violation;
 use crate::network::End;
 use crate::random::Random;
 use crate::scale_model::ClientPart;
-use crate::topology::client_identity;
 use crate::workload::{self, SHARED_COUNTER};
 
 /// A follower must begin within this many times `retry_max`.
@@ -87,7 +86,7 @@ impl World<'_> {
 
     fn follower_core(&self, place: usize) -> ClientCore {
         let load = self.scenario.clients;
-        let identity = client_identity(load.mix.identity_of(place));
+        let identity = self.clients[place].identity();
         let setup = ClientSetup::new(Arc::clone(&self.configuration), identity, self.now.0);
         let mut setup = setup.expect("the simulator's keys are sound");
         (setup.tuning.retry, setup.tuning.retry_max) = (load.retry, load.retry_max);

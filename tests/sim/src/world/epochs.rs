@@ -276,6 +276,7 @@ impl World<'_> {
         let now = &self.configuration;
         let next = now.succeed(&birth.successor, birth.origin(), Arc::clone(now.clients()));
         let next = Arc::new(next.expect("the admin asks for consistent epochs"));
+        self.judging.enter(&next);
         self.statements.add_epoch(&Membership::of(&next));
         self.statements.set_version(next.version());
         self.forfeit(next.learners());

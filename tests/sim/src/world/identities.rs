@@ -23,7 +23,7 @@ impl World<'_> {
             return;
         };
         for place in first..self.clients.len() {
-            if self.clients[place].id() != client {
+            if self.clients[place].keys() != client {
                 break;
             }
             self.send(End::Node(node), End::Client(place), bytes, part);
@@ -49,7 +49,7 @@ impl World<'_> {
         let process = self
             .clients
             .get(asker.lane)
-            .filter(|process| process.id() == client);
+            .filter(|process| process.keys() == client);
         let is_up = process.map(|process| u64::from(process.link) == asker.link);
         if mix.shared.0 < mix.shared.1 && mix.identity_of(asker.lane) == mix.shared.0 {
             self.reached.note(match mix.old {
@@ -87,7 +87,7 @@ impl World<'_> {
         for process in &mut self.clients {
             process.revoked |= process.id() == id;
         }
-        self.retried.forget_client(id);
+        self.retried.forget_client(self.clients[place].keys());
         self.reached.note("client revoked");
         self.trace.line(|| format!("the admin revokes c{place}"));
         self.send_change(Change::RevokeClient(id));

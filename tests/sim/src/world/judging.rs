@@ -3,10 +3,11 @@
 //! Retention may remove a decree before any follower reads it. So a *witness* executes each decree
 //! as soon as it is decided, as a mirror without delay would. Its stream covers the whole order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twostep_engine::__private::host::NodeExecutor;
 use twostep_engine::__private::quotas;
+use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::null::Null;
@@ -39,6 +40,18 @@ pub(super) struct Judging {
 }
 
 impl Judging {
+    /// How often the list of clients has changed. The beginning of an epoch may change it, too.
+    pub fn changes(&self) -> u64 {
+        self.witness.as_ref().map_or(0, |it| it.clients().changes())
+    }
+
+    /// The witness has executed the last decree before this epoch.
+    pub fn enter(&mut self, epoch: &Configuration) {
+        let witness = self.witness.as_mut().expect("each epoch has decrees");
+        assert_eq!(witness.executed(), epoch.base());
+        witness.enter(epoch, None);
+    }
+
     pub fn is_quota_full(&self, client: ClientId) -> bool {
         let witness = self.witness.as_ref();
         witness.is_some_and(|witness| quotas::is_full(witness, client))
@@ -85,6 +98,7 @@ impl World<'_> {
         witnessed
             .try_for_each(|stream| self.check_producer_replies(&stream.entries))
             .and_then(|()| self.check_retention_replies())
+            .and_then(|()| self.judge_members())
             .map_err(|finding| self.violation(finding))
     }
 
@@ -95,12 +109,12 @@ impl World<'_> {
             .witness
             .take()
             .unwrap_or_else(|| self.new_witness());
-        if decree > Decree(1) && decree == self.configuration.base().next() {
-            witness.enter(&self.configuration, None);
-            if let Some(time) = self.configuration.time_set_back() {
-                self.retaining.ledger.set_time_back(time.0);
-                self.reached.note("agreed time set back");
-            }
+        if decree > Decree(1)
+            && decree == self.configuration.base().next()
+            && let Some(time) = self.configuration.time_set_back()
+        {
+            self.retaining.ledger.set_time_back(time.0);
+            self.reached.note("agreed time set back");
         }
         if self.configuration.version() < 4 {
             self.judging.last_decree_before_version_4 = decree.0;
@@ -109,7 +123,11 @@ impl World<'_> {
         let sessions_before = witness.sessions().len();
         let replies = witness.execute(decree, batch).replies.groups();
         let replies = replies.flat_map(|(_, entries)| entries.iter().flatten());
+        let mut opened = BTreeSet::new();
         let committed = replies.filter(|reply| {
+            if let Outcome::Opened(session) = reply.outcome {
+                opened.insert(session);
+            }
             use Outcome::{Executed, ExecutedDigest, ExecutedReplyGone};
             reply.decree == decree
                 && matches!(
@@ -135,6 +153,8 @@ impl World<'_> {
         self.judging.witness = Some(witness);
         self.record_read(WITNESS, decree, &executed);
         Execution {
+            opened,
+            openers: self.openers_in(&executed),
             decree: executed,
             committed,
             replies,

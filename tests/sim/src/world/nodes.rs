@@ -68,7 +68,7 @@ impl<'f> World<'f> {
         self.traffic.on_message(node, &message);
         let party = match from {
             End::Node(from) => Party::Node(from),
-            End::Client(client) => Party::Client(self.clients[client].id()),
+            End::Client(client) => Party::Client(self.clients[client].keys()),
         };
         if !self.byzantine.contains(node) {
             match from {

@@ -116,8 +116,10 @@ impl World<'_> {
         else {
             return Vec::new();
         };
+        let keys = self.members.keyring.listed(owner.id(), executor.clients());
+        assert_eq!(keys.len(), 1, "a restored cluster lists one set of keys");
         let question = Question::Query {
-            client: owner.id(),
+            client: keys[0],
             number: 0,
             question: ProducerRequest::List { after: "" }.to_question(),
         };

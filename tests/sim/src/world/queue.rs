@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use twostep_engine::types::{NodeId, Time};
+use twostep_engine::types::{ClientId, NodeId, Time};
 use twostep_net::pool::Body;
 
 use crate::connections::Path;
@@ -95,6 +95,8 @@ pub(super) enum NodeEvent {
     Received(End, usize, Body),
     /// A message about the order arrives from this node.
     AboutOrder(NodeId, Vec<u8>),
+    /// A message of this epoch arrives from keys that no process of the world uses for it.
+    FromKeys(ClientId, usize, Body),
     Begin,
     Tick,
     /// A turn of the background task with this number.

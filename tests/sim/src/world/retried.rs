@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::__private::members::by_keys;
 use twostep_engine::message::RequestNames;
 use twostep_engine::message::batch::{Batch, BundleView};
 use twostep_engine::types::{ClientId, NodeId, NodeSet, Seq, SessionId};
@@ -60,7 +61,7 @@ impl RetriedRequests {
 
     /// A learner is the first to deliver this batch.
     pub(super) fn ordered(&mut self, batch: &Batch) {
-        for bundle in batch.bundles() {
+        for bundle in batch.bundles().map(by_keys) {
             for request in bundle.requests() {
                 let name = (bundle.client, request.session, request.seq);
                 self.waiting.remove(&name);

@@ -371,8 +371,9 @@ impl World<'_> {
                 .map_err(|(_, what)| what)?;
         }
         self.check_places(&order)?;
-        let continued =
-            host.with_executor(|it| producer::continue_all(it, &cluster.configuration, &order))?;
+        let continued = host.with_executor(|it| {
+            producer::continue_all(it, &cluster.configuration, &order, &self.members.keyring)
+        })?;
         self.reached
             .note_times("producer continued after a salvage", continued);
         Ok(())

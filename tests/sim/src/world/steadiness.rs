@@ -17,6 +17,7 @@ impl World<'_> {
         for _ in 0..=CHANGES_MAX * (self.configuration.f() + 1) {
             let (leader, before) = (self.leader(), self.regency_changes());
             rogue.overtake_retry(self);
+            self.provoke_with_wrong_keys();
             self.reached.note("leader provoked by a client");
             let has_changed = |world: &World<'_>| world.regency_changes() > before;
             if !self.run(self.turn_around_bound(), has_changed)? {

@@ -1,7 +1,7 @@
 //! Seeds in which the product or the simulator stalled, or a judge reported a false stall.
 
 use twostep_engine::__private::record_marks;
-use twostep_sim::__private::draw_mixed;
+use twostep_sim::__private::draw_without_members;
 use twostep_sim::scenario::Mix;
 
 use super::{is_clean_and_marks, is_clean_and_reaches};
@@ -37,7 +37,7 @@ fn a_node_without_its_disk_rejoins_after_its_first_peers_have_died_or_left() {
 fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
     // Many runs of this scenario reach the gap, so the test does not depend on one of them.
     let reaches_gap = |seed| {
-        let drawn = draw_mixed(&Mix::default(), 270_313_016);
+        let drawn = draw_without_members(&Mix::default(), 270_313_016);
         let (report, marks) = record_marks(|| drawn.run(seed));
         assert!(report.is_clean(), "{report:?}");
         marks.times("unprovable decree not owed to the last follower") > 0

@@ -23,6 +23,10 @@ pub(crate) struct Execution {
     pub committed: BTreeSet<Name>,
     /// The replies that it gave in full.
     pub replies: BTreeMap<Name, Vec<u8>>,
+    /// The sessions that it answered as opened.
+    pub opened: BTreeSet<SessionId>,
+    /// By index: the Opens that name another client than the one whose keys made them, with that one.
+    pub openers: BTreeMap<u32, ClientId>,
     pub sessions_before: usize,
 }
 
@@ -62,9 +66,10 @@ impl HistoryChecker {
                     continue;
                 }
                 RequestKind::Open => {
+                    let owner = execution.openers.get(&index).copied().unwrap_or(client);
                     self.followed
                         .owners
-                        .insert(SessionId { decree, index }, client);
+                        .insert(SessionId { decree, index }, owner);
                     continue;
                 }
                 RequestKind::Close => continue,

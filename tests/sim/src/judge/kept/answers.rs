@@ -73,11 +73,48 @@ impl Ledger {
                     }
                 }
             }
+            Request::Rewind {
+                consumer,
+                place,
+                answer,
+            } => {
+                if let (CommitAnswer::Done, Some(own)) = (answer, self.consumers.get_mut(consumer))
+                {
+                    own.place = *place;
+                    own.digests.retain(|at, _| at <= place);
+                }
+                !matches!(answer, CommitAnswer::Behind { .. })
+                    && self.follow(&Request::Commit {
+                        consumer: consumer.clone(),
+                        place: *place,
+                        digest: None,
+                        answer: *answer,
+                    })
+            }
             Request::Delete {
                 consumer,
                 is_allowed,
+                has_grace,
                 existed,
-            } => *existed == is_allowed.then(|| self.consumers.remove(consumer).is_some()),
+            } => *existed == is_allowed.then(|| self.delete(|it| it == consumer, *has_grace)),
+            Request::Release {
+                is_allowed: false,
+                existed,
+                ..
+            } => existed.is_none(),
+            Request::Release {
+                consumer, existed, ..
+            } => {
+                let was_held = self.release(|it| it == consumer);
+                *existed == Some(was_held)
+                    || *existed == Some(true) && self.graces.has_ever_held(consumer)
+            }
+            Request::ReleaseAll { client, name } => {
+                let is_named =
+                    |it: &ConsumerName| name.as_ref().is_none_or(|name| it.name == *name);
+                self.release(|it| it.client == *client && is_named(it));
+                true
+            }
             Request::List(all) => {
                 all.iter()
                     .map(|one| &one.consumer)
@@ -87,16 +124,37 @@ impl Ledger {
                         .iter()
                         .any(|one| all.iter().any(|other| hides_divergence(one, other)))
             }
-            Request::Revoke { client } => {
-                self.consumers.retain(|name, _| name.client != *client);
+            Request::Revoke { client, has_grace } => {
+                self.delete(|it| it.client == *client, *has_grace);
                 true
             }
         }
     }
 
+    /// Returns whether there was such a consumer.
+    fn delete(&mut self, is_meant: impl Fn(&ConsumerName) -> bool, has_grace: bool) -> bool {
+        let before = self.consumers.len();
+        for (name, consumer) in self.consumers.extract_if(.., |name, _| is_meant(name)) {
+            if has_grace {
+                self.graces.begin(name, consumer.place, self.now_ns);
+            }
+        }
+        self.consumers.len() < before
+    }
+
+    /// Returns whether anything was held for such a consumer.
+    fn release(&mut self, is_meant: impl Fn(&ConsumerName) -> bool) -> bool {
+        let was_held = self.holders().any(|(name, _)| is_meant(name));
+        self.delete(&is_meant, false);
+        self.graces.end(|name, _| is_meant(name));
+        was_held
+    }
+
     fn commit(&mut self, name: &ConsumerName, place: Place, digest: Option<&String>) {
         let mut own = self.consumers.remove(name).unwrap_or_default();
         own.place = place;
+        self.graces
+            .end(|other, held| other == name && place <= held);
         if let Some(digest) = digest {
             own.digests.insert(place, digest.clone());
             for (_, peer) in self

@@ -5,6 +5,7 @@
 //! far expiry *may* have come, since a cluster may always keep more.
 
 mod answers;
+mod graces;
 mod quotas;
 mod requests;
 
@@ -12,9 +13,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::answers::Consumer;
+use self::graces::Graces;
 pub(crate) use self::quotas::{Account, Outside, QuotaState};
 pub(crate) use self::requests::{CommitAnswer, ConsumerName, Listed, Report, Request};
-use super::{Breach, Guarantee};
+use super::{Breach, Guarantee, Place};
 
 /// What each operation counts beside its length, and each decree with an operation. Bytes.
 const OPERATION_BYTES: u64 = 16;
@@ -89,6 +91,9 @@ pub(crate) struct Ledger {
     /// The decree of the first setting.
     agreed_in: Option<u64>,
     consumers: BTreeMap<ConsumerName, Consumer>,
+    graces: Graces,
+    /// The agreed time of the decree that is being added, or of the newest one.
+    now_ns: u64,
     /// Answers and deletions have shown that expiry has reached this decree.
     expired_min: u64,
     /// No operation of a later decree may have expired.
@@ -118,9 +123,11 @@ struct Row {
 impl Ledger {
     /// Takes the next decree, and judges the answers to its requests.
     pub fn add(&mut self, decided: &Decided) -> Result<(), Breach> {
+        self.now_ns = decided.time_ns;
         for request in &decided.requests {
             self.judge_request(request)?;
         }
+        self.graces.set_time(decided.time_ns);
         let operations = decided.operations.iter().map(|it| it + OPERATION_BYTES);
         let counted = decided.ordered_bytes.unwrap_or(match operations.sum() {
             0 => 0,
@@ -147,8 +154,8 @@ impl Ledger {
             self.last_old = self.newest();
         }
         self.old_expired_max = self.old_expired_max.max(last.min(self.last_old));
-        let is_within = |one: &Consumer| one.place.decree == last && one.place.index < 1 << 31;
-        if !self.consumers.values().any(is_within) {
+        let is_within = |place: Place| place.decree == last && place.index < 1 << 31;
+        if !self.holders().any(|(_, place)| is_within(place)) {
             self.erased_max = self.erased_max.max(last.min(self.changed_in));
         }
         Ok(())
@@ -156,6 +163,7 @@ impl Ledger {
 
     /// Admins have set the agreed time back. Later operations count as appended at this time.
     pub fn set_time_back(&mut self, time_ns: u64) {
+        self.graces.set_time(time_ns);
         for row in &mut self.rows {
             row.time_ns = row.time_ns.min(time_ns);
         }
@@ -227,6 +235,25 @@ impl Ledger {
         self.slowest_holder(self.beyond_retention()).is_some()
     }
 
+    /// Whether the slowest of them is a deleted one.
+    pub fn is_held_by_grace(&self) -> bool {
+        let slowest = self.slowest_holder(self.beyond_retention());
+        (self.graces.held()).any(|(_, place)| Some(place.decree) == slowest)
+    }
+
+    /// Each consumer, and each deleted one in its grace, with its decree.
+    pub fn held_for(&self) -> Vec<(ConsumerName, u64)> {
+        let holders = self.holders();
+        holders
+            .map(|(name, it)| (name.clone(), it.decree))
+            .collect()
+    }
+
+    fn holders(&self) -> impl Iterator<Item = (&ConsumerName, Place)> {
+        let consumers = self.consumers.iter().map(|(name, it)| (name, it.place));
+        consumers.chain(self.graces.held())
+    }
+
     /// The newest decree that can expire and that the retention no longer covers, or 0.
     fn beyond_retention(&self) -> u64 {
         let newest = self.newest();
@@ -245,7 +272,7 @@ impl Ledger {
             (self.expired_max..beyond).contains(decree)
                 && self.row(beyond).bytes - self.row(*decree).bytes < hold
         };
-        let decrees = self.consumers.values().map(|one| one.place.decree);
+        let decrees = self.holders().map(|(_, place)| place.decree);
         decrees.filter(holds).min()
     }
 

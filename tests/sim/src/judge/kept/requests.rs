@@ -23,17 +23,37 @@ pub(crate) enum Request {
         digest: Option<String>,
         answer: CommitAnswer,
     },
+    /// A commit that may move backwards.
+    Rewind {
+        consumer: ConsumerName,
+        place: Place,
+        answer: CommitAnswer,
+    },
     Delete {
         consumer: ConsumerName,
-        /// Whether the consumer's own client or an admin has sent it.
+        /// Whether its sender has that right.
         is_allowed: bool,
+        /// Whether the place of the consumer must hold the order for the grace period.
+        has_grace: bool,
         /// None if it was refused.
         existed: Option<bool>,
+    },
+    /// A deletion that also ends the grace.
+    Release {
+        consumer: ConsumerName,
+        is_allowed: bool,
+        existed: Option<bool>,
+    },
+    /// The same with the admins' signatures, for one consumer of a client or for all.
+    ReleaseAll {
+        client: String,
+        name: Option<String>,
     },
     /// All consumers, ascending.
     List(Vec<Listed>),
     Revoke {
         client: String,
+        has_grace: bool,
     },
 }
 

@@ -217,6 +217,7 @@ fn a_consumer_holds_until_it_is_overrun_deleted_or_revoked() {
     let delete = |is_allowed| Request::Delete {
         consumer: consumer_of("a"),
         is_allowed,
+        has_grace: false,
         existed: Some(true),
     };
     story.keeps_from(3, TINY);
@@ -225,9 +226,46 @@ fn a_consumer_holds_until_it_is_overrun_deleted_or_revoked() {
     story
         .then(Request::Revoke {
             client: "a".to_owned(),
+            has_grace: false,
         })
         .keeps_from(6, TINY);
     story.appends(1).keeps_from(7, TINY);
+}
+
+#[test]
+fn a_deleted_consumer_holds_until_its_grace_ends() {
+    let deleted = Story::under(Limit::Bytes(1000))
+        .appends(2)
+        .then(commit(3, CommitAnswer::Done))
+        .then(Request::Delete {
+            consumer: consumer_of("a"),
+            is_allowed: true,
+            has_grace: true,
+            existed: Some(true),
+        })
+        .appends(3);
+    deleted.keeps_from(3, TINY);
+    let release = |is_allowed, existed| Request::Release {
+        consumer: consumer_of("a"),
+        is_allowed,
+        existed,
+    };
+    deleted.then(release(false, None)).keeps_from(3, TINY);
+    deleted.then(release(true, Some(true))).keeps_from(7, TINY);
+    for wrong in [release(false, Some(true)), release(true, Some(false))] {
+        assert_eq!(deleted.verdict(wrong), Some(TrueVerdict));
+    }
+    // A later place under that name does not take the backlog away.
+    let later = deleted.then(commit(8, CommitAnswer::Done));
+    later.keeps_from(3, TINY);
+    for (days, first) in [(6, 3), (8, 7)] {
+        let mut story = deleted.clone();
+        story.0.push(Decided {
+            time_ns: days * 86_400 * SECOND_NS,
+            ..Decided::default()
+        });
+        story.keeps_from(first, TINY);
+    }
 }
 
 #[test]

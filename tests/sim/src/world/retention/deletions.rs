@@ -49,6 +49,9 @@ impl World<'_> {
             });
         self.reached
             .note_times("deletion up to a consumer", own.ledger.is_held().into());
+        let in_grace = own.ledger.is_held_by_grace();
+        self.reached
+            .note_times("deletion up to a place in grace", in_grace.into());
         let was_flooded = self.reached.times("append of a read-only client ordered") > 0;
         self.reached
             .note_times("deletion after refused appends", was_flooded.into());

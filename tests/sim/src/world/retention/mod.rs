@@ -121,6 +121,12 @@ impl Retaining {
         drawn
     }
 
+    /// A world with members always has consumers, and mostly a retention that they hold.
+    pub fn add_consumers(&mut self) {
+        self.has_consumers = true;
+        self.is_agreed |= self.steps.is_empty() && self.random.chance(700);
+    }
+
     pub fn needs_admin(&self) -> bool {
         self.is_agreed || self.hostile.is_some()
     }

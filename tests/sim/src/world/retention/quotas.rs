@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::producers::{ProducerAnswer, Refusal};
-use twostep_engine::__private::quotas::{ClusterAnswer, ClusterChange, ClusterRequest, Edit};
-use twostep_engine::__private::retention::AdminSignature;
+use twostep_engine::__private::quotas::{ClusterAnswer, ClusterRequest, Edit};
 use twostep_engine::message::batch::RequestKind;
 use twostep_engine::types::{ClientId, Time};
 
@@ -22,7 +21,6 @@ use crate::checkers::{Finding, Property, found};
 use crate::judge::kept::{Account, Outside, QuotaState};
 use crate::random::Random;
 use crate::requests::{OrderedRequest, requests_of};
-use crate::topology::client_identity;
 use crate::world::World;
 
 /// The most changes of the quota in a mixed world.
@@ -61,21 +59,14 @@ impl World<'_> {
         }
         self.trace
             .line(|| format!("the admin sets the quota of c{place} to {bytes:?}"));
-        let mut change = ClusterChange {
-            number: self.next_change_number(),
-            expires: u64::MAX,
-            edits: vec![Edit::SetQuota { client, bytes }],
-        };
+        let mut edits = vec![Edit::SetQuota { client, bytes }];
         if self.retaining.is_agreed && self.retaining.of_version_5.chance(300) {
             let rates = [None, Some(100_000), Some(1_000_000)];
             let bytes_per_s = *self.retaining.of_version_5.pick(&rates);
-            change.edits.push(Edit::SetRepairRate { bytes_per_s });
+            edits.push(Edit::SetRepairRate { bytes_per_s });
             self.reached.note("repair rate set");
         }
-        let scope = self.configuration.shared_scope();
-        let signature = AdminSignature::new(change.clone(), &scope, &client_identity(0));
-        let signatures = vec![signature];
-        self.send_as_admin(ClusterRequest::Change { change, signatures }.to_bytes());
+        self.send_edits(edits);
     }
 
     /// Whether the order explains a refusal of this client since that time.
@@ -105,7 +96,9 @@ impl World<'_> {
         }
         let may_limit = |place: &usize| {
             let owner = load.mix.identity_of(*place);
-            owner != 0 && load.mix.revoked.is_none_or(|(revoked, _)| revoked != owner)
+            owner != 0
+                && !self.clients[*place].revoked
+                && load.mix.revoked.is_none_or(|(revoked, _)| revoked != owner)
         };
         let places = (1..load.count).filter(may_limit);
         let place = places.min_by_key(|place| self.clients[*place].produced().is_none());
@@ -194,6 +187,9 @@ impl World<'_> {
         };
         if reply_to(one, execution).and_then(ClusterAnswer::parse) != Some(ClusterAnswer::Done) {
             return false;
+        }
+        for client in self.members.expelled() {
+            self.retaining.quotas.accounts.remove(client);
         }
         for edit in change.edits {
             if let Edit::SetQuota { client, bytes } = edit {

@@ -40,6 +40,9 @@ impl World<'_> {
         };
         let hostile = self.retaining.hostile.map(|place| self.clients[place].id());
         for one in requests_of(&execution.decree) {
+            decided
+                .requests
+                .extend(self.judge_for_members(&one, execution)?);
             decided.concerns_quota |= self.concerns_quota(&one);
             decided
                 .operations
@@ -96,8 +99,8 @@ impl World<'_> {
         if let Ok(AdminRequest::Change(signed)) = AdminRequest::parse(one.request.operation) {
             match signed.numbered.change {
                 Change::RevokeClient(client) => {
-                    let client = client_name(client);
-                    return Ok(Some(Request::Revoke { client }));
+                    let (client, has_grace) = (client_name(client), self.members.are_named());
+                    return Ok(Some(Request::Revoke { client, has_grace }));
                 }
                 Change::SetClient(entry) => self.retaining.is_restricted = entry.read_only,
                 _ => {}
@@ -167,32 +170,56 @@ impl World<'_> {
                 },
                 place: place_of(*place),
                 digest: digest.clone(),
-                answer: match answer {
-                    Done => CommitAnswer::Done,
-                    Refused(RetentionRefusal::Behind { last }) => CommitAnswer::Behind {
-                        last: place_of(*last),
-                    },
-                    Refused(RetentionRefusal::Beyond { .. }) => CommitAnswer::Beyond,
-                    Refused(RetentionRefusal::Gone { .. }) => CommitAnswer::Gone,
-                    _ => return None,
-                },
+                answer: commit_answer(answer)?,
             },
-            (RetentionRequest::Delete(id), _) => Request::Delete {
-                consumer: name_of(id),
-                is_allowed: id.client == sender.0
-                    || self.configuration.admins().get(sender).is_some(),
-                existed: match answer {
+            (RetentionRequest::Rewind { name, place }, _) => Request::Rewind {
+                consumer: ConsumerName {
+                    name: name.clone(),
+                    client: client_name(sender),
+                },
+                place: place_of(*place),
+                answer: commit_answer(answer)?,
+            },
+            (RetentionRequest::Delete(id) | RetentionRequest::Release(id), _) => {
+                let (consumer, rights) = (name_of(id), self.rights_of(sender, ClientId(id.client)));
+                let existed = match answer {
                     Deleted { existed } => Some(*existed),
                     Refused(RetentionRefusal::Forbidden) => None,
                     _ => return None,
-                },
-            },
+                };
+                match request {
+                    RetentionRequest::Delete(_) => Request::Delete {
+                        consumer,
+                        is_allowed: rights.may_delete,
+                        has_grace: rights.has_grace,
+                        existed,
+                    },
+                    _ => Request::Release {
+                        consumer,
+                        is_allowed: rights.may_release,
+                        existed,
+                    },
+                }
+            }
             (RetentionRequest::List { .. }, Consumers(all)) => {
                 Request::List(all.iter().map(listed).collect())
             }
             _ => return None,
         })
     }
+}
+
+fn commit_answer(answer: &RetentionAnswer) -> Option<CommitAnswer> {
+    use RetentionAnswer::{Done, Refused};
+    Some(match answer {
+        Done => CommitAnswer::Done,
+        Refused(RetentionRefusal::Behind { last }) => CommitAnswer::Behind {
+            last: place_of(*last),
+        },
+        Refused(RetentionRefusal::Beyond { .. }) => CommitAnswer::Beyond,
+        Refused(RetentionRefusal::Gone { .. }) => CommitAnswer::Gone,
+        _ => return None,
+    })
 }
 
 fn note_situation(request: &Request, reached: &mut Reached) {
@@ -214,8 +241,23 @@ fn note_situation(request: &Request, reached: &mut Reached) {
         }),
         Request::Delete {
             existed: Some(true),
+            has_grace,
             ..
-        } => reached.note("consumer deleted"),
+        } => {
+            reached.note("consumer deleted");
+            reached.note_times("grace began", (*has_grace).into());
+        }
+        Request::Delete { existed: None, .. } | Request::Release { existed: None, .. } => {
+            reached.note("deletion of another's consumer refused");
+        }
+        Request::Release {
+            existed: Some(true),
+            ..
+        } => reached.note("consumer released"),
+        Request::Rewind {
+            answer: CommitAnswer::Done,
+            ..
+        } => reached.note("consumer rewound"),
         Request::List(all) => {
             for one in all {
                 reached.note_times("consumer overrun", one.is_overrun.into());

@@ -176,8 +176,11 @@ impl World<'_> {
                 consumer_hold,
             },
         };
-        let signatures =
-            vec![change.sign(&self.configuration.shared_scope(), &client_identity(ADMIN))];
+        let (scope, signers) = (self.configuration.shared_scope(), self.members.signers());
+        let signatures = signers
+            .iter()
+            .map(|admin| change.sign(&scope, admin))
+            .collect();
         let request = RetentionRequest::Set { change, signatures };
         own.signed.push(request.clone());
         request

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use twostep_engine::__private::host::NodeExecutor;
+use twostep_engine::__private::members::name_client;
 use twostep_engine::__private::producers::{
     Form, NamedAppend, ProducerAnswer, ProducerRequest, Refusal,
 };
@@ -16,24 +17,29 @@ use twostep_net::pool::{Body, Pool};
 
 use crate::requests::{producer_request, requests_of};
 use crate::workload;
+use crate::world::members::Keyring;
 
 /// Returns how many producers have continued.
 pub(super) fn continue_all(
     executor: &mut NodeExecutor,
     cluster: &Configuration,
     order: &BTreeMap<u64, ExecutedDecree>,
+    keyring: &Keyring,
 ) -> Result<u64, String> {
     let mut count = 0;
     for ((client, name), next) in next_appends(order, executor.executed().0) {
-        if executor.clients().has_revoked(client) {
-            continue;
-        }
+        let keys = match keyring.listed(client, executor.clients())[..] {
+            [] if executor.clients().has_revoked(client) => continue,
+            [keys] => keys,
+            ref all => return Err(format!("it lists {all:?} for {client:?}")),
+        };
         let session = SessionId::opening(executor.executed());
         count += 1;
         let mut writer = Writer {
             executor,
             cluster,
             client,
+            keys,
             session,
             seq: count,
         };
@@ -76,6 +82,7 @@ struct Writer<'a> {
     executor: &'a mut NodeExecutor,
     cluster: &'a Configuration,
     client: ClientId,
+    keys: ClientId,
     session: SessionId,
     seq: u64,
 }
@@ -125,7 +132,8 @@ impl Writer<'_> {
             operation,
         };
         self.seq += 1;
-        let (scope, mut writer) = (self.cluster.scope(), BundleWriter::new(self.client));
+        let (scope, mut writer) = (self.cluster.scope(), BundleWriter::new(self.keys));
+        name_client(&mut writer, self.client);
         for request in NamedAppend::requests_of(&call).unwrap_or(vec![call]) {
             assert!(writer.push(&request), "a bundle has room for one call");
         }
