@@ -237,12 +237,16 @@ fn a_consumer_holds_up_to_the_hold_and_is_then_overrun_alone() {
         order.commit("slow", 4),
         refused(RetentionRefusal::Behind { last })
     );
-    let delete = RetentionRequest::Delete(order.consumers().remove(1).id);
+    let slow = order.consumers().remove(1).id;
+    let delete = RetentionRequest::Delete(slow.clone());
     assert_eq!(
         order.send(ClientId([2; 16]), delete.clone()),
         refused(RetentionRefusal::Forbidden)
     );
     order.send(identity(ADMINS[0]).public().client_id(), delete);
+    order.append(1, 0);
+    assert_eq!(order.expired(), 5, "one of two admins leaves a grace");
+    order.send(ClientId([1; 16]), RetentionRequest::Release(slow));
     order.append(1, 0);
     assert_eq!(order.expired(), 13);
 }
