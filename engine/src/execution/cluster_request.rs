@@ -123,6 +123,8 @@ pub enum ClusterRefusal {
     BadEpoch,
     /// The sender may not read the order.
     Withheld,
+    /// The rest of the list of clients is reserved for signed changes.
+    HalfFull,
 }
 
 impl Signable for ClusterChange {

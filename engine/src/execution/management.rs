@@ -189,6 +189,9 @@ fn rekey_alone(
         mut members,
         ..
     } = staged.copies;
+    if registry.takes_reserved_room(&clients) {
+        return Err(ClusterRefusal::HalfFull);
+    }
     *members.get_mut(name).expect("it owns the client") = member;
     members.unsigned_changes += 1;
     let entry = entry(context, None, vec![item], &members);

@@ -488,6 +488,11 @@ impl Registry {
             .ok_or(ChangeRefused::Full { max: max as u64 })
     }
 
+    /// Whether this list has grown into the half of the room that only signed changes may use.
+    pub(super) fn takes_reserved_room(&self, clients: &ClientDirectory) -> bool {
+        clients.encoded_len() > self.clients.encoded_len().max(self.list_bytes_max / 2)
+    }
+
     /// What an admin's change makes of the plan.
     fn next_plan(
         &self,

@@ -60,6 +60,9 @@ pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: us
         ClusterRefusal::NotOwner => {
             "this admin's member does not own the client, so the change needs the signatures; pass --out"
         }
+        ClusterRefusal::HalfFull => {
+            "the list of clients is half full, so the change needs the signatures; pass --out"
+        }
         ClusterRefusal::StillServes => {
             "the member would keep a node or an admin; make the change anew"
         }

@@ -109,7 +109,7 @@ fn the_grace_period_ends_with_time_with_the_word_of_the_owner_or_with_the_signat
             assert_eq!(
                 it.ask(WRITER, &RetentionRequest::Release(billing())),
                 DELETED
-            )
+            );
         },
         |it| assert_eq!(it.ask(ACME, &RetentionRequest::Release(billing())), DELETED),
         |it| {

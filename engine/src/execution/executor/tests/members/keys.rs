@@ -107,7 +107,7 @@ fn a_client_cannot_name_another_one() {
     let bytes = with_key(1);
     for session in [victims, own] {
         let forged = learner.marked(OTHER, WRITER, append(session, 1, &bytes));
-        learner.order(&[forged.clone()]).unwrap_err();
+        learner.order(std::slice::from_ref(&forged)).unwrap_err();
         assert_eq!(followed(&learner), []);
         assert!(
             learner.executor.lookup(&forged).is_some(),

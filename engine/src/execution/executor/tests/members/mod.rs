@@ -5,7 +5,7 @@ mod keys;
 mod scene;
 
 use self::scene::{ACME, BOLT, DONE, assign, member, refused};
-use super::quotas::scene::{ADMINS, Learner, OTHER, WRITER, client_id};
+use super::quotas::scene::{ADMINS, Learner, OTHER, WRITER, client_id, cluster_with};
 use super::*;
 use crate::clients::{Admins, ClientEntry};
 use crate::configuration::Successor;
@@ -138,6 +138,27 @@ fn a_signed_change_follows_a_client_to_its_new_keys() {
     }
     learner.change_as_of_old(Change::RevokeClient(client_id(70)));
     assert!(!is_listed(&learner, OTHER));
+}
+
+#[test]
+fn a_member_alone_cannot_fill_the_list_of_clients() {
+    let limits = Limits {
+        body_bytes_max: 4096,
+        request_bytes_max: 1024,
+        ..Limits::default()
+    };
+    let mut learner = Learner::of(cluster_with(5, limits), KeyValue::new()).name_members();
+    let mut answers = (70..130).map(|keys| learner.rekey(BOLT, OTHER, keys));
+    assert_eq!(
+        answers.find(|it| *it != DONE),
+        Some(refused(ClusterRefusal::HalfFull))
+    );
+    let newcomer = Edit::set_client(&ClientEntry::new(identity(200).public()), true);
+    let (client, new) = (client_id(OTHER), learner.keys_for(OTHER, 201));
+    assert_eq!(
+        learner.change(vec![newcomer, Edit::Rekey { client, new }]),
+        DONE
+    );
 }
 
 #[test]

@@ -36,7 +36,10 @@ pub fn assign(seed: u8, member: &str, label: Option<&str>) -> Edit {
 impl Learner {
     /// [`WRITER`] belongs to acme, and [`OTHER`] to bolt.
     pub fn with_members() -> Learner {
-        let mut learner = Learner::new();
+        Learner::new().name_members()
+    }
+
+    pub fn name_members(mut self) -> Learner {
         let edits = vec![
             member("acme"),
             member("bolt"),
@@ -45,8 +48,8 @@ impl Learner {
             assign(WRITER, "acme", Some("gateway")),
             assign(OTHER, "bolt", None),
         ];
-        assert_eq!(learner.change(edits), DONE);
-        learner
+        assert_eq!(self.change(edits), DONE);
+        self
     }
 
     pub fn change(&mut self, edits: Vec<Edit>) -> ClusterAnswer {

@@ -31,13 +31,16 @@ pub fn client_id(seed: u8) -> ClientId {
 }
 
 pub fn cluster_of(version: u32) -> Configuration {
+    cluster_with(version, Limits::default())
+}
+
+pub fn cluster_with(version: u32, limits: Limits) -> Configuration {
     let entries = [WRITER, OTHER].map(|seed| ClientEntry::new(identity(seed).public()));
     let admins = Admins {
         identities: ADMINS.map(|seed| identity(seed).public()).to_vec(),
         needed: 2,
     };
-    let listed =
-        configuration(Limits::default()).with_clients(ClientDirectory::new(entries), admins);
+    let listed = configuration(limits).with_clients(ClientDirectory::new(entries), admins);
     listed.unwrap().with_version(version)
 }
 
@@ -83,7 +86,10 @@ impl Learner {
 
 impl<S: StateMachine> Learner<S> {
     pub fn with(version: u32, machine: S) -> Learner<S> {
-        let configuration = cluster_of(version);
+        Learner::of(cluster_of(version), machine)
+    }
+
+    pub fn of(configuration: Configuration, machine: S) -> Learner<S> {
         Learner {
             executor: Executor::new(&configuration, machine),
             configuration,
