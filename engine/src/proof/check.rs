@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use twostep_crypto::ClusterId;
 use twostep_net::pool::Body;
+use twostep_protocol::__private::{Rule, by_keys};
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -55,6 +56,7 @@ pub struct Proven {
 pub struct ProvenRequest<'a> {
     pub decree: Decree,
     pub index: u32,
+    /// For a client with new keys, this is the id of these keys unless the proof shows that the learners took the request.
     pub client: ClientId,
     /// Copies of one request have the same session and seq, and so have the operations of one batch.
     pub session: SessionId,
@@ -137,7 +139,7 @@ fn check_decrees(
             if note.is_none() && marks.has_summaries() {
                 return Err(Refuted::Altered("it does not say what was executed"));
             }
-            proven.add(decree, (&batch, note.as_ref()), &mut each);
+            proven.add(decree, epoch.version(), (&batch, note.as_ref()), &mut each);
         }
         digest = chain(&epoch.scope(), digest, decree, value);
     };
@@ -225,6 +227,7 @@ impl Proven {
     fn add(
         &mut self,
         decree: Decree,
+        version: u32,
         (batch, note): (&Batch, Option<&Note>),
         each: &mut impl FnMut(ProvenRequest<'_>),
     ) {
@@ -235,8 +238,8 @@ impl Proven {
         self.unmarked += u64::from(note.is_none());
         let requests = batch
             .bundles()
-            .flat_map(|bundle| bundle.requests().map(move |one| (bundle.client, one)));
-        for ((client, request), index) in requests.zip(0..) {
+            .flat_map(|bundle| bundle.requests().map(move |one| (bundle, one)));
+        for ((bundle, request), index) in requests.zip(0..) {
             let (is_part, operation) = match (request.kind, Append::parse(request.operation)) {
                 (RequestKind::Operation, _) => (false, request.operation),
                 (RequestKind::Part, Some(append)) => (false, append.operation),
@@ -246,8 +249,14 @@ impl Proven {
                 _ => continue,
             };
             let (session, seq) = (request.session, request.seq);
+            let is_taken = note.is_some_and(|note| note.skipped.binary_search(&index).is_err());
+            // Any keys can name any client. Only the learners say whether these keys were its own.
+            let client = match Rule::Members.holds_in(version) && !is_taken {
+                true => by_keys(bundle).client,
+                false => bundle.client,
+            };
             let is_executed = note.and_then(|note| match is_part {
-                false => Some(note.skipped.binary_search(&index).is_err()),
+                false => Some(is_taken),
                 true if Part::parse(operation).is_some_and(|part| !part.is_last) => None,
                 true => Some(note.assembled.iter().any(|(last, _)| *last == index)),
             });
@@ -275,3 +284,6 @@ impl Proven {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
