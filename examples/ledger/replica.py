@@ -414,16 +414,19 @@ class State:
             return
         match parsed:
             case {"app": self.app.name, "rules": int(rules)} if rules == NEWEST_RULES:
-                self.activate(context.client)
+                self.activate(context.client, is_in_call="call" in parsed)
         match parsed:
             case {"app": self.app.name, "call": [str(caller), int(number)], "command": command}:
                 self.apply_call(caller, number, command, context)
             case {"app": self.app.name, "command": command} if "call" not in parsed:
                 self.apply_command(command, context)
 
-    def activate(self, client: str) -> None:
-        """Anyone may choose the rules before the first call. Afterwards, only an operator may."""
-        if rules_of(self.db) == NEWEST_RULES:
+    def activate(self, client: str, is_in_call: bool) -> None:
+        """Anyone may choose the rules before the first call. Afterwards, only an operator may.
+
+        A replica that lags cannot know whether its call is the first, so no later call counts.
+        """
+        if rules_of(self.db) == NEWEST_RULES or (is_in_call and has_calls(self.db)):
             return
         if client in self.operators or not has_calls(self.db):
             self.db.own("insert into replica_rules values (?)", [NEWEST_RULES])
@@ -460,7 +463,7 @@ class State:
             reply = self.apply_command(copy.deepcopy(command), context)
             if is_result(reply):
                 has_succeeded = True
-            elif not speaks and not has_succeeded and self.others_may(caller, command, context):
+            elif not speaks and self.others_may(caller, command, context):
                 denial = reply
             if not denial and not speaks:
                 row = caller, number, digest, reply
@@ -488,14 +491,16 @@ class State:
         return self.attempt(answer, keeps=lambda _: False, otherwise=False)
 
     def others_may(self, caller: str, command: Any, context: Context) -> bool:
-        """Whether a client that has served the caller would succeed with this refused command.
+        """Whether another client that has served the caller would succeed with this refused command.
 
-        Then the refusal is about the stranger who brought it, and must not answer for the caller.
+        Then the refusal is about the client that brought it, and must not answer for the caller.
         """
         query = "select client from replica_clients where caller = ? and has_succeeded order by 1"
         for (client,) in self.db.own(query, [caller]).fetchall():
             theirs = Context(client, context.time_ns)
-            if is_result(self.apply_command(copy.deepcopy(command), theirs, is_trial=True)):
+            if theirs != context and is_result(
+                self.apply_command(copy.deepcopy(command), theirs, is_trial=True)
+            ):
                 return True
         return False
 

@@ -68,6 +68,14 @@ class Calls(InOneOrder):
         self.assertEqual([self.call(x, 2, PAY), self.call(x, 2, PAY), self.accounts(a)], [403, 403, {"ann": 5}])
         self.assertEqual([self.call(a, 2, PAY), self.call(x, 2, PAY)], [balance(10)] * 2)
 
+    def test_a_stranger_who_has_succeeded_once_does_not_answer_either(self):
+        def apply(db, command, context):
+            return (business.apply if command == OTHER else guarded)(db, command, context)
+
+        a, _, x = self.three(apply=apply)
+        self.call(a, 1, PAY)
+        self.assertEqual([self.call(x, 1, OTHER), self.call(x, 2, PAY), self.call(a, 2, PAY)], [balance(1), 403, balance(10)])
+
     def test_a_refusal_that_ends_the_transaction_is_tried_for_others_too(self):
         def apply(db, command, context):
             result = business.apply(db, command, context)
@@ -123,6 +131,7 @@ class Upgrade(InOneOrder):
         joined = self.start("d", operators=["admin"])
         joined.state.load(old.state.dump())
         self.append("x", ACTIVATION, operation(OTHER, "locked", HIGH, rules=2), *MALFORMED)
+        self.append("admin", operation(OTHER, "of a replica that lags", 1, rules=2))
         self.assertEqual([self.call(one, 2, SPEND) for one in self.replicas], [OVERDRAWN] * 4)
         self.assertEqual([self.call(one, 1, PAY, "locked") for one in self.replicas], [409] * 4)
         self.check_equal()
