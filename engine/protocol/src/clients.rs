@@ -142,13 +142,18 @@ impl ClientDirectory {
     /// Adds a client, or gives it other rights.
     pub fn set(&mut self, entry: ClientEntry) {
         let client = entry.public.client_id();
-        self.revoked
-            .retain(|revoked| revoked.public.client_id() != client);
+        self.forget(client);
         self.withheld.remove(&client);
         self.clients.insert(client, entry);
     }
 
-    /// The same for a client that may not read the order.
+    /// No longer remembers that this client was revoked.
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.revoked
+            .retain(|revoked| revoked.public.client_id() != client);
+    }
+
+    /// Like [`set`](Self::set), for a client that may not read the order.
     pub fn set_without_order(&mut self, entry: ClientEntry) {
         self.set(entry);
         self.withheld.insert(entry.public.client_id());

@@ -53,7 +53,9 @@ impl Notices {
     pub fn set_revocation(&self, revocation: Option<Revocation>) {
         match (self.revocation.send_replace(revocation), revocation) {
             (None, Some(revocation)) => tracing::warn!("{revocation}"),
-            (Some(_), None) => tracing::info!("the nodes list this client again"),
+            (Some(_), None) => {
+                tracing::info!("too few nodes refuse this client now, so it tries again");
+            }
             _ => {}
         }
     }

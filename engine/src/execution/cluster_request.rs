@@ -173,7 +173,9 @@ impl ClusterAnswer {
                 && match &mut self {
                     ClusterAnswer::Usage(all) => halve(all),
                     ClusterAnswer::Names(all) => halve(all),
-                    ClusterAnswer::History(all) => halve(all),
+                    ClusterAnswer::History(all) => {
+                        halve(all) || all.first_mut().is_some_and(Entry::shorten)
+                    }
                     _ => false,
                 };
             if !is_shorter {

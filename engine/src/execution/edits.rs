@@ -60,6 +60,8 @@ pub enum Edit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rights {
+    /// While this client is listed, its present keys get the rights in place of `keys`.
+    pub client: Option<ClientId>,
     pub keys: String,
     pub trusted: bool,
     pub read_only: bool,
@@ -81,6 +83,7 @@ struct Possession(ClientId, PublicIdentity);
 impl Edit {
     pub fn set_client(entry: &ClientEntry, reads_order: bool) -> Edit {
         Edit::SetClient(Rights {
+            client: None,
             keys: entry.public.to_string(),
             trusted: entry.trusted,
             read_only: entry.read_only,

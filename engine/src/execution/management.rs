@@ -1,5 +1,6 @@
 //! Executes a [`ClusterRequest`] on the list of clients and on the other replicated tables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::cluster_request::{ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest};
@@ -166,7 +167,7 @@ fn rekey_alone(
     client: ClientId,
     new: NewKeys,
 ) -> Result<Vec<ClientId>, ClusterRefusal> {
-    let known = registry.members();
+    let known = Arc::clone(registry.members());
     let name = known.member_of(context.client);
     let name = name.filter(|name| known.member_of(client) == Some(name));
     let name = name.ok_or(ClusterRefusal::NotOwner)?;
@@ -175,14 +176,17 @@ fn rekey_alone(
     if number != next {
         return Err(ClusterRefusal::Number { next });
     }
-    if !member.count_change(context.time) {
+    if !member.count_attempt(context.time) {
         return Err(ClusterRefusal::TooOften);
     }
+    // A refusal costs as much as a change, so it counts, too.
+    registry.set_member(name, member);
     // Otherwise it could take keys that a signed change is about to add, and so void that change.
     if new.proof.is_none() {
         return Err(ClusterRefusal::KeysUnproved);
     }
     let mut staged = Staged::new(registry, context.decree);
+    known.make_room(name, &mut staged.copies.clients);
     let item = staged.edit(&Edit::Rekey { client, new })?;
     let Copies {
         clients,
@@ -192,7 +196,7 @@ fn rekey_alone(
     if registry.takes_reserved_room(&clients) {
         return Err(ClusterRefusal::HalfFull);
     }
-    *members.get_mut(name).expect("it owns the client") = member;
+    members.get_mut(name).expect("it owns the client").changes = number;
     members.unsigned_changes += 1;
     let entry = entry(context, None, vec![item], &members);
     registry.replace(context.decree, clients, members, None)?;

@@ -14,8 +14,8 @@ use twostep_protocol::__private::Rule;
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::{EpochPlan, PlannedSuccessor};
-use crate::execution::members::Members;
 use crate::execution::members::roster::Roster;
+use crate::execution::members::{Member, Members};
 use crate::execution::safe_change;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
 use crate::message::{DroppedEnd, EpochDecision, NextEpoch};
@@ -78,6 +78,11 @@ impl Registry {
 
     pub fn members(&self) -> &Arc<Members> {
         &self.members
+    }
+
+    pub(super) fn set_member(&mut self, name: &str, member: Member) {
+        let known = Arc::make_mut(&mut self.members).get_mut(name);
+        *known.expect("the caller has read it") = member;
     }
 
     /// The clients by their own ids.

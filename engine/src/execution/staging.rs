@@ -61,7 +61,10 @@ impl<'a> Staged<'a> {
         let mut what = Happening::Edited(edit.clone());
         let client = match edit {
             Edit::SetClient(rights) => {
-                let entry = rights.entry().ok_or(ClusterRefusal::Malformed)?;
+                let mut entry = rights.entry().ok_or(ClusterRefusal::Malformed)?;
+                if let Some(listed) = rights.client.and_then(|it| self.check_listed(it).ok()) {
+                    entry.public = listed.public;
+                }
                 Some(self.set_client(entry, !rights.no_order)?)
             }
             Edit::SetQuota { bytes: Some(0), .. }

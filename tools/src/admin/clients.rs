@@ -114,6 +114,11 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                 let all = quota::edits(&entry, !no_order, quota);
                 return edits::propose(connection, edits::changes(connection)?, all, how);
             }
+            let id = keys.client_id();
+            if Ownership::read(connection)?.names.client_of(id) != id {
+                let all = vec![Edit::set_client(&entry, !no_order)];
+                return edits::propose(connection, edits::changes(connection)?, all, how);
+            }
             if *no_order {
                 connection.follow()?;
                 let version = connection.configuration()?.version();
@@ -133,7 +138,10 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
             };
             (change(Box::new(entry)), how)
         }
-        ClientsCommand::Revoke { client, how } => (Change::RevokeClient(*client), how),
+        ClientsCommand::Revoke { client, how } => {
+            let client = Ownership::read(connection)?.names.client_of(*client);
+            (Change::RevokeClient(client), how)
+        }
         ClientsCommand::Rekey { client, keys, how } => {
             return rekey::run(connection, *client, keys.0.clone(), how);
         }

@@ -56,6 +56,24 @@ impl Ownership {
         own.map(|(client, _)| client).collect()
     }
 
+    /// Names each client by its own id. The cluster may forget later keys before the change is submitted.
+    pub fn use_lasting_ids(&self, edits: &mut [Edit]) {
+        for edit in edits {
+            match edit {
+                Edit::SetClient(rights) => {
+                    let keys = rights.entry().map(|it| it.public.client_id());
+                    let client = keys.map(|it| self.names.client_of(it));
+                    rights.client = client.filter(|_| client != keys);
+                }
+                Edit::SetQuota { client, .. }
+                | Edit::AssignClient { client, .. }
+                | Edit::Rekey { client, .. }
+                | Edit::Release { client, .. } => *client = self.names.client_of(*client),
+                _ => {}
+            }
+        }
+    }
+
     /// With the nodes and clients that these edits assign.
     pub fn after(&self, edits: &[Edit]) -> Ownership {
         let mut after = self.clone();

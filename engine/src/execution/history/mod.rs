@@ -19,13 +19,22 @@ use crate::types::{ClientId, NodeSet};
 
 pub const SIGNED_MAX: usize = 4096;
 pub const OWN_MAX: usize = 256;
-/// So that an entry fits a reply.
 const ITEMS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Ascending by position.
     entries: VecDeque<Arc<Entry>>,
+}
+
+/// An entry pushes out only those of its own room.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room<'a> {
+    Signed,
+    Member(&'a str),
+    FormerMembers,
+    /// Those without a member.
+    OtherAdmins,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,11 +155,20 @@ fn settings(epoch: &Configuration) -> Vec<(String, String)> {
 }
 
 impl Entry {
-    /// Whose room it takes. None for signed changes. Admins without a present member share one.
-    fn room<'a>(&'a self, members: &Members) -> Option<Option<&'a str>> {
-        let owner = self.signers.first().and_then(|it| it.owner.as_ref());
-        let member = owner.map(|it| it.member.as_str());
-        (!self.is_signed).then(|| member.filter(|name| members.all().contains_key(*name)))
+    fn room<'a>(&'a self, members: &Members) -> Room<'a> {
+        match self.signers.first().and_then(|it| it.owner.as_ref()) {
+            _ if self.is_signed => Room::Signed,
+            Some(owner) if members.all().contains_key(&owner.member) => Room::Member(&owner.member),
+            Some(_) => Room::FormerMembers,
+            None => Room::OtherAdmins,
+        }
+    }
+
+    /// Returns false if it has no item to leave out.
+    pub(super) fn shorten(&mut self) -> bool {
+        let has_items = self.items.pop().is_some();
+        self.omitted += u64::from(has_items);
+        has_items
     }
 }
 
@@ -165,16 +183,24 @@ impl History {
         entry.position = self.newest() + 1;
         entry.omitted = entry.items.len().saturating_sub(ITEMS_MAX) as u64;
         entry.items.truncate(ITEMS_MAX);
-        let room = entry.room(members);
-        let max = if entry.is_signed { SIGNED_MAX } else { OWN_MAX };
+        let entry = Arc::new(entry);
+        self.entries.push_back(Arc::clone(&entry));
+        self.trim(entry.room(members), members);
+        self.trim(Room::FormerMembers, members);
+    }
+
+    fn trim(&mut self, room: Room<'_>, members: &Members) {
+        let max = match room {
+            Room::Signed | Room::FormerMembers => SIGNED_MAX,
+            Room::Member(_) | Room::OtherAdmins => OWN_MAX,
+        };
         let neighbours = self.entries.iter().filter(|it| it.room(members) == room);
-        let mut excess = (neighbours.count() + 1).saturating_sub(max);
+        let mut excess = neighbours.count().saturating_sub(max);
         self.entries.retain(|it| {
             let goes = excess > 0 && it.room(members) == room;
             excess -= usize::from(goes);
             !goes
         });
-        self.entries.push_back(Arc::new(entry));
     }
 
     /// Ascending.

@@ -9,6 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::forget_revoked;
 
 use self::keys::KeyTable;
 use crate::clients::ClientDirectory;
@@ -16,9 +17,12 @@ use crate::configuration::Configuration;
 use crate::types::{ClientId, NodeId, Timestamp};
 
 pub const MEMBERS_MAX: usize = 64;
-/// A member alone may replace keys this often in each period.
+/// A member alone may try to replace keys this often in each period.
 pub const REKEYS_MAX: u32 = 60;
 pub const REKEY_PERIOD: Duration = Duration::from_secs(60);
+/// A member's share of the keys that the list remembers. At its full rate, each stays for a period, so
+/// that acceptors still know the keys of a proposal in flight.
+pub(super) const REPLACED_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
@@ -37,7 +41,7 @@ pub struct Member {
     pub changes: u64,
     /// Admins have expelled it, and the epoch with its nodes or admins has yet to end.
     pub is_leaving: bool,
-    /// The number of the present period, and the changes in it.
+    /// The number of the present period, and the attempts in it.
     rate: (u64, u32),
 }
 
@@ -76,15 +80,14 @@ impl fmt::Display for Owner {
 }
 
 impl Member {
-    /// Counts a change that it makes alone. Returns false if it has made too many lately.
-    pub(super) fn count_change(&mut self, now: Timestamp) -> bool {
+    /// Counts an attempt to replace keys alone. Returns false if it has made too many lately.
+    pub(super) fn count_attempt(&mut self, now: Timestamp) -> bool {
         let period = Duration::from_nanos(now.0).as_secs() / REKEY_PERIOD.as_secs();
         if self.rate.0 != period {
             self.rate = (period, 0);
         }
         let may = self.rate.1 < REKEYS_MAX;
         self.rate.1 += u32::from(may);
-        self.changes += u64::from(may);
         may
     }
 }
@@ -159,6 +162,16 @@ impl Members {
             self.owners.remove(client);
         }
         !own.is_empty()
+    }
+
+    /// Makes the member's next rotation displace its own oldest keys, if it has its share.
+    pub(super) fn make_room(&self, name: &str, clients: &mut ClientDirectory) {
+        let revoked = clients.revoked().map(|entry| entry.public.client_id());
+        let is_own = |keys: &ClientId| self.member_of(self.keys.client_of(*keys)) == Some(name);
+        let own = Vec::from_iter(revoked.filter(is_own));
+        if own.len() >= REPLACED_MAX {
+            forget_revoked(clients, own[0]);
+        }
     }
 
     /// An epoch has begun. Returns whether that has revoked a client.

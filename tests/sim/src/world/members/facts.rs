@@ -21,6 +21,8 @@ pub(super) struct Facts {
     pub expelled: Vec<ClientId>,
     pub read_only: BTreeSet<ClientId>,
     pub alone: Vec<Alone>,
+    /// The same, and the refused ones for an own client under the right number.
+    pub attempts: Vec<Alone>,
     /// The requests with signed changes that have taken effect.
     pub made: BTreeSet<Vec<u8>>,
     pub history: Vec<Noted>,
@@ -78,7 +80,7 @@ impl Facts {
     }
 
     pub fn rate_of(&self, member: &str, now_ns: u64) -> Rate {
-        let own = self.alone.iter().rev().filter(|it| it.member == member);
+        let own = self.attempts.iter().rev().filter(|it| it.member == member);
         let times = own.map(|it| it.time_ns);
         let this_minute = |time: &u64| time / MINUTE_NS == now_ns / MINUTE_NS;
         if times.clone().take_while(this_minute).count() >= ALONE_PER_MINUTE {

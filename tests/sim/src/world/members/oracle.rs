@@ -220,9 +220,10 @@ impl World<'_> {
     ) -> Result<(), Finding> {
         let (own, answer) = (&mut self.members, ClusterAnswer::parse(reply));
         let member = own.facts.member_of(sender).unwrap_or_default().to_owned();
-        let is_allowed = own.facts.member_of(client) == Some(&member)
+        let is_attempt = own.facts.member_of(client) == Some(&member)
+            && number == own.facts.next_number_of(&member);
+        let is_allowed = is_attempt
             && self.configuration.admins().get(client).is_none()
-            && number == own.facts.next_number_of(&member)
             && own.keyring.are_proved(client, new);
         let is_done = answer == Some(ClusterAnswer::Done);
         let is_right = match own.facts.rate_of(&member, note.time) {
@@ -237,6 +238,12 @@ impl World<'_> {
                 note.decree
             );
             return found(Property::Conduct, what);
+        }
+        if is_attempt && answer != Some(ClusterAnswer::Refused(ClusterRefusal::TooOften)) {
+            own.facts.attempts.push(Alone {
+                member: member.clone(),
+                time_ns: note.time,
+            });
         }
         if !is_done {
             self.reached.note(match answer {

@@ -10,10 +10,10 @@ use super::*;
 use crate::clients::{Admins, ClientEntry};
 use crate::configuration::Successor;
 use crate::configuration::testing::identity;
-use crate::execution::cluster_request::ClusterRefusal;
+use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal};
 use crate::execution::edits::Edit;
 use crate::execution::history::OWN_MAX;
-use crate::execution::members::REKEYS_MAX;
+use crate::execution::members::{REKEYS_MAX, REPLACED_MAX};
 use crate::execution::retention::setting::Retention;
 use crate::execution::retention::wire::{ConsumerId, RetentionRequest};
 use crate::message::admin::Change;
@@ -159,6 +159,69 @@ fn a_member_alone_cannot_fill_the_list_of_clients() {
         learner.change(vec![newcomer, Edit::Rekey { client, new }]),
         DONE
     );
+}
+
+#[test]
+fn a_member_that_rotates_often_displaces_only_its_own_keys_and_escapes_no_change() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.rekey(ACME, WRITER, 69), DONE);
+    assert_eq!(learner.rekey(BOLT, OTHER, 70), DONE);
+    let entry = ClientEntry {
+        read_only: true,
+        ..ClientEntry::new(identity(70).public())
+    };
+    let mut restriction = Edit::set_client(&entry, true);
+    if let Edit::SetClient(rights) = &mut restriction {
+        rights.client = Some(client_id(OTHER));
+    }
+    for keys in (71..).take(REPLACED_MAX + 2) {
+        learner.seconds += 2;
+        assert_eq!(learner.rekey(BOLT, OTHER, keys), DONE);
+    }
+    let list = learner.executor.registry.clients();
+    assert_eq!(list.revoked().count(), REPLACED_MAX + 1);
+    assert!(list.has_revoked(client_id(WRITER)) && !list.has_revoked(client_id(70)));
+
+    assert_eq!(learner.change(vec![restriction]), DONE);
+    let roster = learner.executor.registry.roster();
+    assert!(roster.is_read_only(client_id(OTHER)) && roster.get(client_id(70)).is_none());
+}
+
+#[test]
+fn refused_rotations_count_against_the_rate() {
+    let mut learner = Learner::with_members();
+    for _ in 0..REKEYS_MAX {
+        let answer = learner.rekey(BOLT, OTHER, WRITER);
+        assert_eq!(answer, refused(ClusterRefusal::KeysTaken));
+    }
+    let answer = learner.reloaded().rekey(BOLT, OTHER, 70);
+    assert_eq!(answer, refused(ClusterRefusal::TooOften));
+}
+
+#[test]
+fn former_members_and_admins_without_one_do_not_share_room_in_the_history() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.rekey(BOLT, OTHER, 70), DONE);
+    let mut history = learner.executor.stream().history();
+    let mut entry = (**history.after(0).last().unwrap()).clone();
+    entry.signers[0].owner = None;
+    for _ in 0..2 * OWN_MAX {
+        history.push(entry.clone(), &crate::execution::members::Members::NONE);
+    }
+    assert_eq!(history.after(0).count(), 2 + OWN_MAX);
+}
+
+#[test]
+fn an_entry_that_exceeds_a_reply_loses_its_last_items() {
+    let learner = Learner::with_members();
+    let entry = (**learner.executor.stream().history().after(0).last().unwrap()).clone();
+    let mut reply = Vec::new();
+    ClusterAnswer::History(vec![entry]).write(100, &mut reply);
+    let Some(ClusterAnswer::History(page)) = ClusterAnswer::parse(&reply) else {
+        panic!("no page");
+    };
+    assert!(reply.len() <= 100);
+    assert_eq!(page[0].items.len() as u64 + page[0].omitted, 6);
 }
 
 #[test]
