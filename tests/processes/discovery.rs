@@ -200,7 +200,7 @@ fn a_new_node_needs_one_address() {
     let join =
         |port, flags: &str| twostep(&format!("join {folder} --from 127.0.0.1:{port} {flags}"));
     run(join(1, "")).refused("try the address of another one");
-    run(join(port, "")).refused("Compare this id");
+    run(join(port, "")).refused("Compare this fingerprint");
     run(join(port, &format!("--id {}", "0".repeat(64)))).refused("another cluster");
     let shown = administer(&testnet, 0, "show").ok().stdout.clone();
     let id = shown.lines().find_map(|line| line.strip_prefix("cluster "));

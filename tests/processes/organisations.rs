@@ -160,6 +160,14 @@ fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
     rekey(&keys, 0).ok();
     has_all(&rekey(&keys, 0).ok().stderr, &["done already"]);
     all.assert_powerless("client-0");
+    let present = keys.split_once(':').unwrap().0;
+    all.change(&format!("clients add {present} --sessions 9"));
+    let change = std::fs::read_to_string(all.path("change.toml")).unwrap();
+    has_all(&change, &[&format!("client = \"{id}\"")]);
+    has_all(
+        &all.line("consumers --cluster new"),
+        &["MEMBER", "acme/gateway  billing"],
+    );
 
     append(&all.path("new"), RESUME, numbers(0..15)).ok();
     let new = all.path("new");
@@ -255,11 +263,31 @@ fn one_admin_alone_changes_nothing_of_the_others() {
     assert_eq!(all.lines("consumers").len(), 1);
 
     let read = all.change("members add dune --node 2");
-    has_all(&read, &["expires at", "WARNING: dune has 2 nodes"]);
+    has_all(
+        &read,
+        &[
+            "expires at",
+            "no longer to cora",
+            "WARNING: dune has 2 nodes",
+        ],
+    );
     all.run("cluster admins --needed 1 --yes --out one.toml --cluster admin-0")
         .ok();
     let read = all.run("cluster sign one.toml --cluster admin-1");
     has_all(&read.ok().stderr, &["bolt alone can change the cluster"]);
+
+    for (mistake, why) in [
+        ("sign one.toml --cluster node-1", "folder of node 1"),
+        ("sign change.toml --cluster admin-3", "this change is done"),
+        ("members add ACME --cluster admin-0", "differ only in case"),
+        ("members add acme --node 77 --cluster admin-0", "no node 77"),
+        (
+            "withdraw --out admin-0/identity --cluster admin-0",
+            "no signed change",
+        ),
+    ] {
+        all.run(&format!("cluster {mistake}")).refused(why);
+    }
 }
 
 #[test]
@@ -324,7 +352,17 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
     all.run(&format!(
         "cluster clients revoke {own} --yes --cluster admin-3"
     ))
-    .refused("admin");
+    .refused("no admin");
+    let stolen = all.line(&format!("keygen stolen --cluster cluster.toml --for {own}"));
+    all.run(&format!(
+        "cluster clients rekey {own} {stolen} --cluster admin-3"
+    ))
+    .refused("no admin");
+    all.line("consumers set billing oldest --cluster client-3");
+    all.run(&format!(
+        "consumers delete billing --now --client {own} --cluster admin-3"
+    ))
+    .refused("admin of the consumer's member");
     all.change(&format!("clients revoke {leaked}"));
     all.assert_powerless("admin-3");
     all.change(&format!("members add dune --admin {keys}"));

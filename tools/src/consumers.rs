@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use twostep_crypto::ClientId;
 use twostep_engine::__private::consumers::{consumer_json, consumer_owner, release, rewind};
-use twostep_engine::__private::members::read_members;
+use twostep_engine::__private::members::{Names, read_members};
 use twostep_engine::{ConsumerError, ConsumerPosition, Cursor, SessionPool};
 
 use crate::admin::grace_in_words;
@@ -98,7 +98,16 @@ pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
                 print_line!("{stored}");
             }
             Some(ConsumersCommand::Delete { name, client, now }) => {
-                delete(pool, name, *client, *now).await?;
+                delete(
+                    pool,
+                    name,
+                    (
+                        *client,
+                        args.connection.folder()?.identity.public().client_id(),
+                    ),
+                    *now,
+                )
+                .await?;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -129,10 +138,15 @@ async fn set(
 async fn delete(
     pool: &SessionPool,
     name: &str,
-    owner: Option<ClientId>,
+    (owner, own_keys): (Option<ClientId>, ClientId),
     at_once: bool,
 ) -> Result<()> {
     let has_members = !at_once && !read_members(pool).await?.is_empty();
+    let cursor = match has_members {
+        true => cursor_of(pool, name, owner.unwrap_or(own_keys)).await,
+        false => None,
+    };
+    let cursor = cursor.map_or_else(String::new, |it| format!(" {it}"));
     let existed = match at_once {
         true => release(pool, name, owner).await?,
         false => pool.delete_consumer(name, owner).await?,
@@ -146,32 +160,54 @@ async fn delete(
     print_notice!("consumer {name:?} is deleted");
     if has_members {
         print_notice!(
-            "Its backlog stays for {}. Setting its cursor again undoes this, and --now releases the backlog",
+            "Its backlog stays for {}, within the hold. Setting its cursor{cursor} again undoes this, and --now releases the backlog",
             grace_in_words()
         );
     }
     Ok(())
 }
 
+/// None if it is unknown, which must not prevent a deletion.
+async fn cursor_of(pool: &SessionPool, name: &str, keys: ClientId) -> Option<Cursor> {
+    let client = Names::read(pool).await.ok()?.client_of(keys);
+    let all = pool.consumers().await.ok()?;
+    let found = all
+        .iter()
+        .find(|it| it.name() == name && it.client() == client);
+    found.map(ConsumerPosition::cursor)
+}
+
 fn print_table(all: &[ConsumerPosition]) {
     if all.is_empty() {
         return print_notice!("the cluster has no named consumers");
     }
-    print_line!(
-        "{:<32}  {:<30}  LAG DECREES  LAG SECONDS  STATE     NAME",
-        "CLIENT",
-        "CURSOR"
+    // The owner stands before the name, so that no name can imitate it.
+    let owners = Vec::from_iter(
+        all.iter()
+            .map(|one| consumer_owner(one).map(ToString::to_string)),
     );
-    for one in all {
+    let width = owners
+        .iter()
+        .flatten()
+        .map(|it| it.chars().count().max("MEMBER".len()))
+        .max();
+    let cell = |text: &str| width.map_or_else(String::new, |width| format!("{text:<width$}  "));
+    print_line!(
+        "{:<32}  {:<30}  LAG DECREES  LAG SECONDS  STATE     {}NAME",
+        "CLIENT",
+        "CURSOR",
+        cell("MEMBER")
+    );
+    for (one, owner) in all.iter().zip(&owners) {
         let state = match (one.is_overrun(), one.is_diverged()) {
             (true, true) => "OVERRUN,DIVERGED",
             (true, false) => "OVERRUN",
             (false, true) => "DIVERGED",
             (false, false) => "ok",
         };
-        let owner = consumer_owner(one).map_or_else(String::new, |it| format!("  ({it})"));
+        let owner = cell(owner.as_deref().unwrap_or("-"));
         print_line!(
-            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {}{owner}",
+            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {owner}{}",
             one.client(),
             one.cursor().to_string(),
             one.lag_decrees(),

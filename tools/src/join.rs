@@ -146,6 +146,11 @@ fn show_control(dir: &Path, epoch: &Configuration) {
     for line in who_controls(epoch, &Ownership::default(), own) {
         print_notice!("{line}");
     }
+    if let Some(own) =
+        own.filter(|own| epoch.clients().get(*own).is_some() && epoch.admins().get(*own).is_none())
+    {
+        print_notice!("This directory is client {own}.");
+    }
 }
 
 fn show_file(cluster: &ClusterFile) {

@@ -342,7 +342,7 @@ impl RestoreFlags {
     fn old_clients(&self, version: u32) -> OldClients {
         if self.new_clients || !Rule::NamedProducers.holds_in(version) {
             print_notice!(
-                "The old clients are not admitted. To keep one, run `twostep cluster clients add KEYS` and `twostep join DIR --cluster FILE`."
+                "The old clients are not admitted. To keep one, run `twostep cluster clients add KEYS` and `twostep join DIR --cluster FILE`. If its keys were ever replaced, it is then a new client, without its producers and consumers."
             );
             return OldClients::Dropped;
         }

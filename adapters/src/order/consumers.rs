@@ -145,7 +145,7 @@ async fn delete(
     mut request: Parts,
 ) -> Result<Json<Value>, Failure> {
     let name = check_change(&mut request).await?;
-    let is_at_once = request.uri.query() == Some("now=1");
+    let is_at_once = matches!(request.uri.query(), Some("now=1" | "now=true"));
     if !is_at_once {
         check_no_parameters(&request.uri)?;
     }

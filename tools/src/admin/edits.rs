@@ -60,11 +60,12 @@ pub fn changes(connection: &Connection) -> Result<u64> {
 pub fn propose(
     connection: &Connection,
     changes: u64,
-    edits: Vec<Edit>,
+    mut edits: Vec<Edit>,
     how: &How,
 ) -> Result<ExitCode> {
-    let folder = connection.folder()?;
-    show_edits(&folder.cluster, &edits, &Ownership::read(connection)?)?;
+    let (folder, ownership) = (connection.folder()?, Ownership::read(connection)?);
+    ownership.use_lasting_ids(&mut edits);
+    show_edits(&folder, &edits, &ownership)?;
     quota::warn_of_retention(connection, &edits)?;
     if connection
         .with_session(async |client, session| holds(connection, client, session, &edits).await)?
@@ -106,6 +107,10 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedEdits) -> Re
     };
     if !signed.is_numbered() {
         signed.follow(changes(connection)?);
+    } else if ownership.is_some() && signed.change.number <= changes(connection)? {
+        bail!(refused(
+            "this change is done, or another one has taken its number; `twostep cluster history` tells which. Finish each change before you make the next"
+        ));
     }
     let folder = connection.folder()?;
     let edits = &signed.change.edits;
@@ -115,7 +120,7 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedEdits) -> Re
         signed.expires()
     );
     show_edits(
-        &folder.cluster,
+        &folder,
         edits,
         ownership.as_ref().unwrap_or(&Ownership::default()),
     )?;

@@ -7,7 +7,8 @@ use twostep_engine::__private::quotas::Edit;
 use twostep_engine::__private::retention::Retention;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::message::admin::Change;
-use twostep_engine::node::ClusterFile;
+use twostep_engine::node::{ClientFolder, ClusterFile};
+use twostep_engine::types::NodeId;
 
 use super::ownership::Ownership;
 use super::quota::Quota;
@@ -16,8 +17,8 @@ use super::{control, epochs};
 
 pub fn show_change(file: &ClusterFile, change: &Change, ownership: &Ownership) -> Result<()> {
     match change {
-        Change::SetClient(entry) => show_rights(entry, true, ownership),
-        Change::SetClientWithoutOrder(entry) => show_rights(entry, false, ownership),
+        Change::SetClient(entry) => show_rights(None, entry, true, ownership),
+        Change::SetClientWithoutOrder(entry) => show_rights(None, entry, false, ownership),
         Change::RevokeClient(client) => {
             print_notice!(
                 "  client {} may use the cluster no more",
@@ -35,7 +36,8 @@ pub fn show_change(file: &ClusterFile, change: &Change, ownership: &Ownership) -
     Ok(())
 }
 
-pub fn show_edits(file: &ClusterFile, edits: &[Edit], before: &Ownership) -> Result<()> {
+pub fn show_edits(folder: &ClientFolder, edits: &[Edit], before: &Ownership) -> Result<()> {
+    let (file, own) = (&folder.cluster, folder.identity.public().client_id());
     edits.iter().try_for_each(check_texts)?;
     let after = before.after(edits);
     let mut next = None;
@@ -45,7 +47,7 @@ pub fn show_edits(file: &ClusterFile, edits: &[Edit], before: &Ownership) -> Res
                 let entry = rights
                     .entry()
                     .context("the change has malformed rights; do not sign it")?;
-                show_rights(&entry, !rights.no_order, &after);
+                show_rights(rights.client, &entry, !rights.no_order, &after);
             }
             Edit::SetQuota { client, bytes } => {
                 let client = after.in_words(*client);
@@ -59,6 +61,11 @@ pub fn show_edits(file: &ClusterFile, edits: &[Edit], before: &Ownership) -> Res
             Edit::SetRepairRate { bytes_per_s } => {
                 print_notice!("  {} = {}", repair_rate::KEY, RepairRate(*bytes_per_s));
             }
+            Edit::AddMember { name }
+                if !before.members.is_empty() && !before.members.contains_key(name) =>
+            {
+                print_notice!("  {name} is a member, a NEW one");
+            }
             Edit::AddMember { name } => print_notice!("  {name} is a member"),
             Edit::AssignClient { client, owner } => {
                 let is_admin = next
@@ -67,22 +74,34 @@ pub fn show_edits(file: &ClusterFile, edits: &[Edit], before: &Ownership) -> Res
                     .admins()
                     .get(*client)
                     .is_some();
-                let role = if is_admin { "admin" } else { "client" };
-                let power = if is_admin {
-                    ""
+                let (role, power) = match is_admin {
+                    true => (
+                        "admin",
+                        "and alone can replace the keys and delete the consumers of its clients",
+                    ),
+                    false => ("client", "whose admin alone can replace its keys"),
+                };
+                let mark = if *client == own {
+                    ", this directory,"
                 } else {
-                    ", whose admin alone can replace its keys"
+                    ""
                 };
                 print_notice!(
-                    "  {role} {} belongs to {owner}{power}",
+                    "  {role} {}{mark} belongs to {owner}, {power}",
                     before.in_words(*client)
                 );
             }
-            Edit::AssignNode { node, member } => print_notice!("  node {node} belongs to {member}"),
+            Edit::AssignNode { node, member } => {
+                let loser = before
+                    .member_of_node(NodeId(*node))
+                    .filter(|it| it != member);
+                let loss = loser.map_or_else(String::new, |it| format!(", and no longer to {it}"));
+                print_notice!("  node {node} belongs to {member}{loss}");
+            }
             Edit::NextEpoch { successor } => {
                 next = Some(epochs::show_next(file, successor.as_bytes(), &after)?);
             }
-            Edit::Expel { member } => show_expulsion(member, before),
+            Edit::Expel { member } => show_expulsion(member, &after),
             Edit::Rekey { client, new } => {
                 let keys = new
                     .public()
@@ -127,9 +146,23 @@ fn check_texts(edit: &Edit) -> Result<()> {
     Ok(())
 }
 
-fn show_rights(entry: &ClientEntry, reads_order: bool, ownership: &Ownership) {
-    let (keys, client) = (entry.public, ownership.in_words(entry.public.client_id()));
-    print_notice!("  client {client} with the keys {keys} may use the cluster");
+fn show_rights(
+    client: Option<ClientId>,
+    entry: &ClientEntry,
+    reads_order: bool,
+    ownership: &Ownership,
+) {
+    let (keys, id) = (entry.public, entry.public.client_id());
+    let client = ownership.names.client_of(client.unwrap_or(id));
+    print_notice!(
+        "  client {} with the keys {keys} may use the cluster",
+        ownership.in_words(client)
+    );
+    if ownership.names.keys_of(client) != id {
+        print_notice!(
+            "  WARNING: these are not known as its present keys. While the client is listed, its present keys get these rights. Otherwise these keys count again, even if they have leaked"
+        );
+    }
     if entry.trusted {
         print_notice!("  the nodes trust it: if it lies, it can stop the order");
     }
@@ -163,7 +196,7 @@ fn show_losses(ownership: &Ownership) {
     let backlog = match ownership.members.is_empty() {
         true => "What only its consumers hold beyond the retention is deleted, too".to_owned(),
         false => format!(
-            "The backlog of its consumers stays for {}",
+            "The backlog of its consumers stays for {}, within the hold",
             grace_in_words()
         ),
     };

@@ -77,6 +77,9 @@ pub fn naming<'a>(
             earlier.any(|(_, other)| other.to_string().eq_ignore_ascii_case(&owner.to_string()));
         ensure!(!is_taken, "two clients have the name {owner}");
     }
+    for member in members.iter().filter(|it| !nodes.contains(&it.as_str())) {
+        print_notice!("WARNING: {member} is a member without a node. Is the name spelled right?");
+    }
     let members = members.into_iter().map(|name| Edit::AddMember { name });
     let nodes = (0..).zip(nodes).map(|(node, it)| Edit::AssignNode {
         node,

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use twostep_engine::node::file;
 
 use super::epochs::confirm;
 
@@ -12,7 +14,7 @@ use super::epochs::confirm;
 pub struct How {
     /// Write the signed change to this file instead of submitting it. Use it if several admins must
     /// sign
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(replaceable))]
     pub out: Option<PathBuf>,
     /// Do not ask for confirmation. Use it in scripts
     #[arg(long)]
@@ -25,6 +27,16 @@ pub struct Force {
     /// Change the membership even if that loses the last copies of some decrees
     #[arg(long)]
     pub force: bool,
+}
+
+/// A slip of the hand must not destroy keys, so a change replaces only another change.
+fn replaceable(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let has_content = path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+    let is_change = |text: String| text.contains("[[signature]]");
+    match !has_content || file::read(&path).is_ok_and(is_change) {
+        true => Ok(path),
+        false => Err("this file exists, and is no signed change; name another one"),
+    }
 }
 
 impl How {

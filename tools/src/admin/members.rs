@@ -124,7 +124,10 @@ pub fn run(what: &MembersCommand, connection: &Connection) -> Result<ExitCode> {
     let changes = edits::changes(connection)?;
     let ownership = Ownership::read(connection)?;
     match what {
-        MembersCommand::Add(args) => add(connection, changes, &ownership, args),
+        MembersCommand::Add(args) => match admission(connection, &ownership, args)? {
+            Some(all) => edits::propose(connection, changes, all, &args.how),
+            None => run(what, connection),
+        },
         MembersCommand::Expel { name, .. } if !ownership.members.contains_key(name) => {
             say_absent(connection, name)
         }
@@ -136,10 +139,10 @@ pub fn run(what: &MembersCommand, connection: &Connection) -> Result<ExitCode> {
         } => {
             let mut all = Vec::new();
             if let Some(edit) = without(&connection.configuration()?, &ownership, name, *needed)? {
-                match plan(connection, &edit, force.force)? {
-                    Plan::New(successor) => all.push(next_epoch(&successor)),
-                    Plan::Done(status) => return Ok(status),
-                }
+                let Some(successor) = plan(connection, &edit, force.force)? else {
+                    return run(what, connection);
+                };
+                all.push(next_epoch(&successor));
             }
             all.push(Edit::Expel {
                 member: name.clone(),
@@ -161,20 +164,37 @@ fn say_absent(connection: &Connection, name: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn add(
+/// None as for [`plan`].
+fn admission(
     connection: &Connection,
-    changes: u64,
     ownership: &Ownership,
     args: &AddArgs,
-) -> Result<ExitCode> {
+) -> Result<Option<Vec<Edit>>> {
     let folder = connection.folder()?;
     let now = folder.cluster.configuration.admins();
     let member = &args.name;
+    let mut others = ownership.members.keys().filter(|other| *other != member);
+    if let Some(other) = others.find(|other| other.eq_ignore_ascii_case(member)) {
+        bail!(refused(&format!(
+            "the names {other} and {member} differ only in case"
+        )));
+    }
+    let is_known = |node| {
+        folder
+            .cluster
+            .configuration
+            .nodes()
+            .iter()
+            .any(|it| it.0 == node)
+    };
     let mut numbers = Vec::new();
     let mut new_nodes = Vec::new();
     for node in &args.nodes {
         match node {
-            NodeArg::Present(node) => numbers.push(*node),
+            NodeArg::Present(node) if is_known(*node) => numbers.push(*node),
+            NodeArg::Present(node) => bail!(refused(&format!(
+                "the cluster has no node {node}; `twostep cluster show` lists all"
+            ))),
             NodeArg::New(new) => match repeats::node_with(&folder, &new.keys)? {
                 Some(joined) => numbers.push(joined.0),
                 None => new_nodes.push((**new).clone()),
@@ -191,9 +211,8 @@ fn add(
             remove: NodeSet::EMPTY,
             admins,
         };
-        let next = match plan(connection, &edit, args.force.force)? {
-            Plan::New(next) => next,
-            Plan::Done(status) => return Ok(status),
+        let Some(next) = plan(connection, &edit, args.force.force)? else {
+            return Ok(None);
         };
         let places = (0..).zip(&next.members);
         let joining = places.filter(|(_, it)| new_nodes.iter().any(|new| new.keys == it.public));
@@ -212,7 +231,7 @@ fn add(
     });
     let clients = Vec::from_iter(admins.chain(args.clients.iter().cloned()));
     all.extend(client_edits(connection, ownership, member, clients)?);
-    edits::propose(connection, changes, all, &args.how)
+    Ok(Some(all))
 }
 
 /// A listed client keeps its rights, and its label unless it gets another one.
@@ -311,13 +330,12 @@ fn without(
     }))
 }
 
-enum Plan {
-    New(Box<Successor>),
-    /// It was under way already, and the command has waited for it.
-    Done(ExitCode),
-}
-
-fn plan(connection: &Connection, edit: &epochs::Edit, is_forced: bool) -> Result<Plan> {
+/// None if that epoch was planned already, and has begun now. The rest of the change may still be missing.
+fn plan(
+    connection: &Connection,
+    edit: &epochs::Edit,
+    is_forced: bool,
+) -> Result<Option<Successor>> {
     epochs::wait_for_state(connection, |cluster| epochs::successor(cluster, edit))?;
     wait_for_copies(connection, is_forced, |cluster| {
         epochs::successor(cluster, edit)
@@ -332,13 +350,13 @@ fn plan(connection: &Connection, edit: &epochs::Edit, is_forced: bool) -> Result
                 "this change is ordered already. It begins once its new nodes, if any, have joined"
             );
             let epoch = survey.cluster.configuration.epoch();
-            return Ok(Plan::Done(
-                wait_for_epoch(connection, client, session, epoch, &waiting.bytes).await?,
-            ));
+            let _success =
+                wait_for_epoch(connection, client, session, epoch, &waiting.bytes).await?;
+            return Ok(None);
         }
         survey.renew(&mut next);
         epochs::check(&survey, &next.to_bytes())?;
-        Ok(Plan::New(Box::new(next)))
+        Ok(Some(next))
     })
 }
 

@@ -228,6 +228,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         ClusterCommand::Members(what) => return members::run(what, connection),
         ClusterCommand::History { json } => return history::run(connection, *json),
         ClusterCommand::Sign { change } => {
+            // Below, the folder of a node would pass for that of an admin without a network.
+            connection.options(&connection.folder()?)?;
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
                 return retention::sign(connection, change, signed);
             }

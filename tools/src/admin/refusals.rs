@@ -27,7 +27,7 @@ pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: us
         ClusterRefusal::TooOften => {
             let seconds = REKEY_PERIOD.as_secs();
             let why = format!(
-                "nothing changed: a member alone can replace keys {REKEYS_MAX} times in {seconds} seconds; try again"
+                "nothing changed: a member alone can try to replace keys {REKEYS_MAX} times in {seconds} seconds; try again"
             );
             return Failure(Status::Busy, why).into();
         }
