@@ -219,6 +219,8 @@ class Judge(unittest.TestCase):
             (unknown._replace(status=403, reason="revoked"), False, ["no_request_fails"]),
             (unknown._replace(reason="revoked"), False, ["no_request_fails"]),
             (unknown._replace(status=403), True, ["no_request_fails"]),
+            (unknown._replace(status=403, text="admins have revoked or replaced its keys"), True, []),
+            (unknown._replace(status=403, text="admins have revoked or replaced its keys"), False, ["no_request_fails"]),
             (unknown._replace(status=403, reason="quota"), True, ["no_request_fails"]),
             (unknown._replace(status=503, reason="throttled"), True, ["no_request_fails"]),
             (unknown._replace(status=409), True, ["no_request_fails"]),
