@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::order_batches::{batch, lines_of};
 use crate::order_http::{append, gateway, gateway_of, open, request};
-use crate::support::Testnet;
+use crate::support::{Testnet, base_port};
 
 const EVENTS: &str = "accept: text/event-stream\r\n";
 
@@ -206,4 +206,41 @@ fn a_reader_that_holds_up_the_shared_follower_holds_up_no_other_caller() {
     let cursor_of = |line| json(Some(line))["cursor"].clone();
     assert_eq!(Vec::from_iter(last.map(cursor_of)), cursors[59..]);
     assert_eq!(Vec::from_iter(lagging.map(cursor_of)), cursors);
+}
+
+#[test]
+fn streams_that_resume_at_a_new_gateway_fetch_their_backlog_once() {
+    const OPERATIONS: usize = 5;
+    const BYTES: usize = 100_000;
+    let ops = base_port(4);
+    let mut testnet = Testnet::running(4, &format!("--order --ops 127.0.0.1:{ops}"));
+    let (_, port) = gateway(&mut testnet);
+    let first = append(port, "first", b"")["cursor"].take();
+    for key in 0..OPERATIONS {
+        append(port, &key.to_string(), &vec![7; BYTES]);
+    }
+    let sent_by_nodes = || -> f64 {
+        std::thread::sleep(twostep_engine::node::ops::FRESH_FOR);
+        let of_node = |port| {
+            let (_, text) = request(port, "GET /metrics", "", b"").unwrap();
+            let name = r#"twostep_network_bytes_total{direction="out"} "#;
+            let bytes = text.lines().find_map(|line| line.strip_prefix(name));
+            bytes.expect(&text).parse::<f64>().unwrap()
+        };
+        (ops..ops + 4).map(of_node).sum()
+    };
+    let (_, port) = gateway(&mut testnet);
+    let before = sent_by_nodes();
+    let query = format!("from={}", first.as_str().unwrap());
+    let resume = |_| {
+        let mut stream = lines(port, &query, "");
+        assert_eq!(stream.by_ref().take(OPERATIONS).count(), OPERATIONS);
+        stream
+    };
+    let streams = Vec::from_iter((0..20).map(resume));
+    let copies = (sent_by_nodes() - before) / (OPERATIONS * BYTES) as f64;
+    assert!(
+        (1.0..streams.len() as f64 / 2.0).contains(&copies),
+        "{copies} copies"
+    );
 }

@@ -1,4 +1,7 @@
 //! One follower for all streams that keep up. It runs while there are streams, and waits only if all of them lag.
+//!
+//! It begins where its first stream resumes, if that is recent. After a restart of the gateway, all streams
+//! resume at about that place, and each would otherwise fetch the same backlog by itself.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -6,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use tokio::sync::watch;
 use twostep_engine::__private::order::{held_bytes, passed, set_window};
+use twostep_engine::__private::streams::resume;
 use twostep_engine::client::SessionPool;
-use twostep_engine::{Client, Decree, FollowError, StreamStart};
+use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
 
 use super::names::NameCache;
 use super::newest::Newest;
@@ -22,6 +26,10 @@ use crate::budget::StreamAccount;
 
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// How many decrees before the newest one the tail may begin.
+const BACKLOG_DECREES_MAX: u64 = 4096;
+/// New streams wait for that backlog, so the tail then begins anew without it.
+const BACKLOG_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct SharedTail {
     sessions: Arc<SessionPool>,
@@ -136,7 +144,8 @@ impl SharedTail {
         }
     }
 
-    pub fn subscribe(&self, fields: Fields) -> Subscription {
+    /// `resumes_after`: a stream without an end has all decrees up to this one.
+    pub fn subscribe(&self, fields: Fields, resumes_after: Option<Decree>) -> Subscription {
         let receiver = self.pieces.subscribe();
         if self
             .pieces
@@ -147,6 +156,7 @@ impl SharedTail {
                 self.names.clone(),
                 self.newest.clone(),
                 self.pieces.clone(),
+                resumes_after,
             ));
         }
         Subscription {
@@ -172,12 +182,20 @@ async fn run(
     names: NameCache,
     newest: Newest,
     pieces: watch::Sender<Pieces>,
+    mut resumes_after: Option<Decree>,
 ) {
     let mut is_followed = true;
     while is_followed {
         let followed = async {
             // Each stream then finds the error by itself, if it concerns its place.
-            let _ = follow(sessions.client(), &names, &newest, &pieces).await;
+            let _ = follow(
+                sessions.client(),
+                &names,
+                &newest,
+                &pieces,
+                resumes_after.take(),
+            )
+            .await;
             pieces.send_modify(|it| it.begin(None));
             tokio::time::sleep(AGAIN_AFTER).await;
         };
@@ -195,9 +213,40 @@ async fn follow(
     names: &NameCache,
     newest: &Newest,
     pieces: &watch::Sender<Pieces>,
+    resumes_after: Option<Decree>,
 ) -> Result<(), FollowError> {
     let mut follower = client.follow(StreamStart::Newest).await?;
-    pieces.send_modify(|it| it.begin(Some(Place::behind(passed(&follower)))));
+    let last = passed(&follower);
+    let recent = Decree(last.0.saturating_sub(BACKLOG_DECREES_MAX))..last;
+    let start = Place::behind(
+        resumes_after
+            .filter(|it| recent.contains(it))
+            .unwrap_or(last),
+    );
+    if start.0 < last {
+        follower = resume(client, Some(start.cursor(client)));
+    }
+    pieces.send_modify(|it| it.begin(Some(start)));
+    let too_slow = async {
+        tokio::time::sleep(BACKLOG_WITHIN).await;
+        if pieces.borrow().end() >= Some(Place::behind(last)) {
+            std::future::pending::<()>().await;
+        }
+        Ok(())
+    };
+    let read = read_pieces(client, follower, names, newest, pieces);
+    match select(pin!(read), pin!(too_slow)).await {
+        Either::Left((ended, _)) | Either::Right((ended, _)) => ended,
+    }
+}
+
+async fn read_pieces(
+    client: &Client,
+    mut follower: Follower<'_>,
+    names: &NameCache,
+    newest: &Newest,
+    pieces: &watch::Sender<Pieces>,
+) -> Result<(), FollowError> {
     let (bytes_max, mut account) = (pieces.borrow().bytes_max, StreamAccount::default());
     set_window(&mut follower, bytes_max.min(WINDOW_BYTES_MAX));
     let mut pause = TailPause::new(pieces.borrow().foremost.subscribe());

@@ -72,7 +72,8 @@ impl<'a> Stream<'a> {
         wish: &'a Wish,
         outlet: &'a Outlet,
     ) -> Result<Stream<'a>, Problem> {
-        let (client, tail) = (order.sessions.client(), order.tail.subscribe(wish.fields));
+        let client = order.sessions.client();
+        let tail = order.tail.subscribe(wish.fields, wish.resumes_after());
         // These may wait for a quorum, so they come before the stream holds any memory.
         if wish.fields == Fields::Details {
             order.tail.names.renew().await;

@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use chrono::DateTime;
+use twostep_engine::__private::streams::is_at_end;
 use twostep_engine::{Cursor, Decree, StreamStart, Timestamp};
 
 use super::position_events::PositionEvents;
@@ -92,6 +93,16 @@ impl Wish {
         };
         wish.set_all(parameters, None)?;
         Ok(wish)
+    }
+
+    /// The last decree that an endless stream from a cursor does not need.
+    pub fn resumes_after(&self) -> Option<Decree> {
+        match self.from {
+            _ if self.until.is_some() || self.limit.is_some() => None,
+            Bound::After(cursor) if is_at_end(cursor) => Some(cursor.decree),
+            Bound::After(cursor) => cursor.decree.0.checked_sub(1).map(Decree),
+            _ => None,
+        }
     }
 
     pub fn has_events(&self) -> bool {
