@@ -14,19 +14,44 @@ use super::status::NodeStatus;
 use super::storage::StorageStatus;
 use super::watchdog::Work;
 
-#[derive(Serialize)]
 pub struct Overview<'a> {
     pub orders: bool,
     pub headline: String,
     pub findings: Vec<Finding>,
     pub nodes: Vec<Row<'a>>,
     /// The status that speaks for all: the one with the median regency.
-    #[serde(serialize_with = "as_status_json")]
     pub witness: Option<&'a NodeStatus>,
 }
 
-fn as_status_json<S: Serializer>(status: &Option<&NodeStatus>, to: S) -> Result<S::Ok, S::Error> {
-    status.map(status_json).serialize(to)
+/// An overview in JSON. Released programs build a [`Row`], so it cannot get a field for its member.
+#[derive(Serialize)]
+struct Shown<'a, W> {
+    orders: bool,
+    headline: &'a str,
+    findings: &'a [Finding],
+    nodes: Vec<OwnedRow<'a>>,
+    witness: Option<W>,
+}
+
+#[derive(Serialize)]
+struct OwnedRow<'a> {
+    #[serde(flatten)]
+    row: &'a Row<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<String>,
+}
+
+impl Serialize for Overview<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let shown = Shown {
+            orders: self.orders,
+            headline: &self.headline,
+            findings: &self.findings,
+            nodes: self.owned_rows(),
+            witness: self.witness.map(status_json),
+        };
+        shown.serialize(to)
+    }
 }
 
 #[derive(Serialize)]
@@ -41,9 +66,6 @@ pub struct Row<'a> {
     pub votes: Option<u64>,
     /// From the witness.
     pub round_trip_ms: Option<f64>,
-    /// From the witness, too.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub member: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -88,6 +110,15 @@ impl<'a> Overview<'a> {
         }
     }
 
+    fn owned_rows(&self) -> Vec<OwnedRow<'_>> {
+        let owners = self.witness.map(Owners::of).unwrap_or_default();
+        let member_of = |row: &Row<'_>| owners.get(&row.node.to_string()).map(str::to_owned);
+        Vec::from_iter(self.nodes.iter().map(|row| OwnedRow {
+            row,
+            member: member_of(row),
+        }))
+    }
+
     /// The headline, the table, and what is wrong.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline.clone()];
@@ -120,7 +151,10 @@ impl<'a> Overview<'a> {
             .into_iter()
             .for_each(|last| last.push('\n'));
         lines.push("NODE  STATE     LEADS      LEARNED  ROUND TRIP  ROLES".to_owned());
-        lines.extend(self.nodes.iter().map(Row::line));
+        lines.extend(self.owned_rows().into_iter().map(|it| match it.member {
+            Some(name) => format!("{}  ({name})", it.row.line()),
+            None => it.row.line(),
+        }));
         for Finding { what, advice, page } in &self.findings {
             lines.push(format!(
                 "\n{what}\n  {advice} See \"{page}\" in docs/runbook.md."
@@ -167,9 +201,6 @@ impl<'a> Row<'a> {
             round_trip_ms: peer
                 .filter(|peer| peer.up)
                 .and_then(|peer| peer.round_trip_ms),
-            member: Owners::of(witness)
-                .get(&node.to_string())
-                .map(str::to_owned),
         }
     }
 
@@ -188,10 +219,8 @@ impl<'a> Row<'a> {
         let round_trip = self
             .round_trip_ms
             .map_or("-".to_owned(), |ms| format!("{ms:.1} ms"));
-        let member = self.member.as_ref();
-        let member = member.map_or_else(String::new, |name| format!("  ({name})"));
         format!(
-            "{:>4}  {state:<8}  {leads:<5} {learned:>12}  {round_trip:>10}  {}{member}",
+            "{:>4}  {state:<8}  {leads:<5} {learned:>12}  {round_trip:>10}  {}",
             self.node, self.roles
         )
     }

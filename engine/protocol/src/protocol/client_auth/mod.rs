@@ -429,7 +429,7 @@ fn judges(member: &Member) -> NodeSet {
 
 fn verify(proposal: &mut UnverifiedProposal, member: &Member) {
     let verifier = &member.verifier;
-    proposal.verify(
+    proposal.verify_by_keys(
         &member.scope,
         |bundle| verifier.by_keys(bundle),
         |bundle, digest| verifier.check(bundle, digest).is_ok(),

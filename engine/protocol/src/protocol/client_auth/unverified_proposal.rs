@@ -92,6 +92,15 @@ impl UnverifiedProposal {
     pub fn verify(
         &mut self,
         scope: &Scope,
+        verifies: impl FnMut(&BundleView<'_>, &Digest) -> bool,
+    ) {
+        self.verify_by_keys(scope, |bundle| bundle, verifies);
+    }
+
+    /// The same, where `by_keys` gives a bundle the id of its keys.
+    pub(super) fn verify_by_keys(
+        &mut self,
+        scope: &Scope,
         by_keys: impl Fn(BundleView<'_>) -> BundleView<'_>,
         mut verifies: impl FnMut(&BundleView<'_>, &Digest) -> bool,
     ) {
@@ -218,11 +227,7 @@ mod tests {
     }
 
     fn verify(proposal: &mut UnverifiedProposal, bad: &[u8]) {
-        proposal.verify(
-            &scope(),
-            |bundle| bundle,
-            |bundle, _| !bad.contains(&bundle.client.0[0]),
-        );
+        proposal.verify(&scope(), |bundle, _| !bad.contains(&bundle.client.0[0]));
     }
 
     #[test]
