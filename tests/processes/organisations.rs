@@ -123,7 +123,8 @@ fn has_all(text: &str, parts: &[&str]) {
 #[test]
 fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
     let mut all = Consortium::form();
-    let shown = all.line("cluster show --cluster admin-3");
+    let shown = all.run("cluster show --cluster admin-3");
+    let shown = shown.ok().stdout.clone() + &shown.stderr;
     let fingerprint = shown
         .lines()
         .find(|line| line.starts_with("fingerprint "))

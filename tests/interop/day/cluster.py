@@ -1,6 +1,7 @@
 """The directories, nodes and gateways of the organisations, run by the words of the manual."""
 
 import asyncio
+import json
 import secrets
 import shutil
 import signal
@@ -136,8 +137,8 @@ class Cluster:
         return f"{self.address(node)},{keys}"
 
     async def fingerprint(self, name: str) -> str:
-        shown = await self.run(name, f"cluster show --cluster {name}/admin")
-        return next(line.split()[1] for line in shown.splitlines() if line.startswith("fingerprint "))
+        shown = await self.run(name, f"cluster show --json --cluster {name}/admin")
+        return str(json.loads(shown)["fingerprint"])
 
     async def back_up(self, node: int) -> None:
         """docs/runbook.md, "Make a backup"."""

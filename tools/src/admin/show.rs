@@ -70,7 +70,6 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
             print_line!("{line}");
         }
     }
-    print_line!("fingerprint {fingerprint}");
     for (name, member) in &ownership.members {
         let leaves = if member.is_leaving {
             ", and is being expelled"
@@ -82,6 +81,8 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
             "member {name} has {nodes} of the nodes and {clients} of the clients and admins{leaves}"
         );
     }
+    // Scripts of earlier releases read all of the standard output.
+    print_notice!("fingerprint {fingerprint}");
     let own = Some(folder.identity.public().client_id());
     for line in [
         control::who_controls(now, &ownership, own),
@@ -89,10 +90,10 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
     ]
     .concat()
     {
-        print_line!("{line}");
+        print_notice!("{line}");
     }
     if let Some(setting) = retention {
-        print_line!(
+        print_notice!(
             "Operations stay readable: {}.",
             setting.retention.in_words()
         );
