@@ -28,7 +28,7 @@ const WINDOW_BYTES_MAX: usize = 16 << 20;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How many decrees before the newest one the tail may begin.
 const BACKLOG_DECREES_MAX: u64 = 4096;
-/// New streams wait for that backlog, so the tail then begins anew without it.
+/// The tail skips a backlog that takes longer to fetch, because it delays all new streams.
 const BACKLOG_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct SharedTail {

@@ -147,7 +147,7 @@ impl ClientDirectory {
         self.clients.insert(client, entry);
     }
 
-    /// No longer remembers that this client was revoked.
+    /// Removes this client from the revoked ones.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.revoked
             .retain(|revoked| revoked.public.client_id() != client);

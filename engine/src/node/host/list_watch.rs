@@ -1,5 +1,5 @@
-//! Finds out when to end the links of clients that are no longer listed. Learners execute nothing of
-//! such a client, but they would answer its reads for as long as its link lasts.
+//! Finds out when to end the links of revoked clients. Learners refuse the requests of such a client,
+//! but they answer its reads until the node ends its link.
 
 use std::sync::Arc;
 

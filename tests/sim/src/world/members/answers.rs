@@ -101,7 +101,7 @@ fn judge_owners(executor: &mut NodeExecutor, facts: &Facts) -> Result<(), String
     Ok(())
 }
 
-/// No run has so many changes that the history may forget one.
+/// It expects each change, because a run makes fewer than the history keeps.
 fn judge_history(executor: &mut NodeExecutor, facts: &Facts) -> Result<(), String> {
     let (mut shown, mut after) = (Vec::new(), 0);
     while let Some(ClusterAnswer::History(page)) =
