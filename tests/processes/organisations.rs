@@ -92,13 +92,20 @@ impl Consortium {
         listed.lines().map(|line| line.parse().unwrap()).collect()
     }
 
-    /// The id of a member's gateway, or of its admin.
-    fn id(&self, member: &str, is_admin: bool) -> String {
-        let all = self.lines("cluster clients list");
-        let found = all
-            .iter()
-            .find(|it| it["member"] == member && it["admin"] == is_admin);
-        found.unwrap()["client"].as_str().unwrap().to_owned()
+    fn gateway(&self, member: &str) -> String {
+        self.only_client(|it| it["member"] == member && it["label"] == "gateway")
+    }
+
+    fn admin(&self, member: &str) -> String {
+        self.only_client(|it| it["member"] == member && it["admin"] == true)
+    }
+
+    /// The list is sorted by random ids, so the first of several matches would differ between runs.
+    fn only_client(&self, matches: impl Fn(&Value) -> bool) -> String {
+        let mut found = self.lines("cluster clients list");
+        found.retain(matches);
+        assert_eq!(found.len(), 1, "{found:?}");
+        found[0]["client"].as_str().unwrap().to_owned()
     }
 
     fn assert_powerless(&self, folder: &str) {
@@ -147,7 +154,7 @@ fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
         ],
     );
 
-    let id = all.id("acme", false);
+    let id = all.gateway("acme");
     all.line("consumers set billing oldest --cluster client-0");
     append(&all.path("client-0"), RESUME, numbers(0..10)).ok();
     let keys = all.line(&format!("keygen new --cluster cluster.toml --for {id}"));
@@ -225,7 +232,7 @@ fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
 #[test]
 fn one_admin_alone_changes_nothing_of_the_others() {
     let all = Consortium::form();
-    let (victim, admin) = (all.id("acme", false), all.id("acme", true));
+    let (victim, admin) = (all.gateway("acme"), all.admin("acme"));
     all.line("consumers set billing oldest --cluster client-0");
     let keys = all.line("keygen stranger --cluster cluster.toml");
     let before = (
@@ -346,10 +353,10 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
 #[test]
 fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
     let mut all = Consortium::form();
-    let leaked = all.id("dune", true);
+    let leaked = all.admin("dune");
     let keys = all.line("keygen new --admin --cluster cluster.toml");
     all.change(&format!("admins --add {keys} --remove {leaked}"));
-    let own = all.id("dune", false);
+    let own = all.gateway("dune");
     all.run(&format!(
         "cluster clients revoke {own} --yes --cluster admin-3"
     ))
@@ -364,10 +371,11 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
         "consumers delete billing --now --client {own} --cluster admin-3"
     ))
     .refused("admin of the consumer's member");
+    assert_eq!(all.lines("consumers")[0]["client"], own);
     all.change(&format!("clients revoke {leaked}"));
     all.assert_powerless("admin-3");
     all.change(&format!("members add dune --admin {keys}"));
-    assert_ne!(all.id("dune", true), leaked);
+    assert_ne!(all.admin("dune"), leaked);
 
     all.net.kill(3);
     let keys = all.line("keygen node-4 --node --cluster cluster.toml");
