@@ -43,18 +43,24 @@ impl Graces {
         self.all.iter().map(|((id, _), grace)| (id, grace))
     }
 
-    /// A client with too many loses the one that holds least: one before the `expired` decree, or else
-    /// its newest. No client loses one to another.
+    /// A client with too many loses one before the `expired` decree. Otherwise its newest place merges
+    /// into the one before, which holds the same decrees and more. No client loses one to another.
     pub(super) fn begin(&mut self, id: ConsumerId, place: Place, now: Timestamp, expired: u64) {
         let client = id.client;
         let until = (now + GRACE_PERIOD).0;
         self.insert(id, Grace { place, until });
         let own = self.keys_of(client);
-        if let [oldest, .., newest] = &own[..]
+        if let [.., earlier, newest] = &own[..]
             && (own.len() > NAMES_MAX || self.all.len() > ALL_NAMES_MAX)
         {
-            let is_overrun = oldest.1.decree < expired;
-            self.remove(if is_overrun { oldest } else { newest });
+            if own[0].1.decree < expired {
+                return self.remove(&own[0]);
+            }
+            // Otherwise, many old deletions would shorten the grace of a new one.
+            let mut merged = self.all[earlier];
+            merged.until = merged.until.max(self.all[newest].until);
+            self.remove(newest);
+            self.insert(earlier.0.clone(), merged);
         }
     }
 
@@ -173,6 +179,20 @@ mod tests {
         assert_eq!([0, 11].map(|it| graces.first_from(it)), [Some(10), None]);
         assert!(graces.release(&id()));
         assert_eq!((graces.first_from(0), graces.next_end()), (None, None));
+    }
+
+    #[test]
+    fn many_old_deletions_do_not_shorten_the_grace_of_a_new_one() {
+        let (most, later) = (NAMES_MAX as u64, Timestamp(1_000));
+        let mut graces = Graces::default();
+        for decree in 1..=most {
+            graces.begin(id(), place(decree), Timestamp(1), 0);
+        }
+        graces.begin(id(), place(most + 1), later, 0);
+        graces.expire(Timestamp(999) + GRACE_PERIOD);
+        assert_eq!(graces.first_from(0), Some(most));
+        graces.expire(later + GRACE_PERIOD);
+        assert_eq!(graces.first_from(0), None);
     }
 
     #[test]
