@@ -1,7 +1,7 @@
 //! The places of named consumers, and the digests with which replicas of one name are compared.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -109,6 +109,20 @@ impl Consumers {
         Some(consumer)
     }
 
+    /// A replica of this name is gone. Clears the findings that no remaining replica was compared for,
+    /// or a liar could withdraw its side of a tie, and leave the honest replica as the only diverged one.
+    pub fn drop_lone_findings(&mut self, name: &str) {
+        let mut replicas = Vec::from_iter(self.all.range_mut(named(name)).map(|(_, one)| one));
+        replicas.sort_by_key(|one| one.compared_at);
+        // Each other replica has a peer that was compared at its place, or later.
+        if let Some(latest) = replicas.pop()
+            && replicas.last().and_then(|it| it.compared_at) < latest.compared_at
+            && latest.is_diverged
+        {
+            Arc::make_mut(latest).is_diverged = false;
+        }
+    }
+
     pub fn ids_of(&self, is_meant: impl Fn([u8; 16]) -> bool) -> Vec<ConsumerId> {
         self.all
             .keys()
@@ -159,15 +173,11 @@ impl Consumers {
     /// A replica has diverged unless its digest for this place has more witnesses than any other one.
     /// All clients of a member are one witness.
     fn compare(&mut self, name: &str, place: Place, members: &Members) {
-        let id = |client| ConsumerId {
-            name: name.to_owned(),
-            client,
-        };
         let with_digest = |consumer: &Consumer| {
             let report = consumer.reports.iter().find(|one| one.place == place)?;
             Some(report.digest.clone())
         };
-        let replicas = self.all.range_mut(id([0; 16])..=id([u8::MAX; 16]));
+        let replicas = self.all.range_mut(named(name));
         let replicas = Vec::from_iter(replicas.filter_map(|(id, one)| {
             let witness = members.member_of(ClientId(id.client)).ok_or(id.client);
             Some((with_digest(one)?, witness, one))
@@ -195,4 +205,13 @@ impl Consumers {
             }
         }
     }
+}
+
+/// The ids of all replicas of a name.
+fn named(name: &str) -> RangeInclusive<ConsumerId> {
+    let id = |client| ConsumerId {
+        name: name.to_owned(),
+        client,
+    };
+    id([0; 16])..=id([u8::MAX; 16])
 }

@@ -160,6 +160,7 @@ impl RetentionTable {
         if let Some((consumer, now)) = deleted.as_ref().zip(grace_from) {
             let expired = self.head.marks.expired.decree;
             self.graces.begin(id.clone(), consumer.place, now, expired);
+            self.consumers.drop_lone_findings(&id.name);
         }
         deleted.is_some()
     }
@@ -178,6 +179,7 @@ impl RetentionTable {
         let mut was_held = false;
         for id in &ids {
             was_held |= self.delete(id, None) | self.graces.release(id);
+            self.consumers.drop_lone_findings(&id.name);
         }
         was_held
     }

@@ -26,6 +26,12 @@ fn billing() -> ConsumerId {
     }
 }
 
+fn diverged(learner: &Learner) -> usize {
+    let table = learner.executor.stream().retention();
+    let all = table.consumers_after(&ConsumerId::default());
+    all.filter(|it| it.is_diverged).count()
+}
+
 impl Learner {
     pub fn ask(&mut self, seed: u8, request: &RetentionRequest) -> RetentionAnswer {
         let reply = self.call(seed, RequestKind::Admin, &request.to_bytes());
@@ -164,13 +170,6 @@ fn only_a_rewind_moves_a_consumer_back() {
 #[test]
 fn the_clients_of_a_member_are_one_witness() {
     let mut learner = Learner::with_members();
-    let diverged = |learner: &Learner| {
-        let table = learner.executor.stream().retention();
-        table
-            .consumers_after(&ConsumerId::default())
-            .filter(|it| it.is_diverged)
-            .count()
-    };
     for (seed, digest) in [(WRITER, "right"), (BOLT, "wrong"), (OTHER, "wrong")] {
         learner.report(seed, "ledger", 1, Some(digest));
     }
@@ -179,4 +178,27 @@ fn the_clients_of_a_member_are_one_witness() {
         learner.report(seed, "ledger", 2, Some("wrong"));
     }
     assert_eq!(diverged(&learner), 3, "a member cannot clear itself");
+}
+
+#[test]
+fn a_liar_that_deletes_its_consumer_leaves_no_finding_against_the_other() {
+    for deletion in [RetentionRequest::Delete, RetentionRequest::Release] {
+        let mut learner = Learner::with_members();
+        learner.report(OTHER, "billing", 1, Some("right"));
+        learner.report(WRITER, "billing", 1, Some("wrong"));
+        assert_eq!(diverged(&learner), 2);
+        assert_eq!(learner.ask(WRITER, &deletion(billing())), DELETED);
+        learner.commit(WRITER, "billing", 1);
+        assert_eq!(diverged(&learner), 0);
+    }
+}
+
+#[test]
+fn a_finding_outlasts_a_deletion_while_a_compared_peer_remains() {
+    let mut learner = Learner::with_members();
+    for (seed, digest) in [(WRITER, "right"), (ACME, "right"), (OTHER, "wrong")] {
+        learner.report(seed, "billing", 1, Some(digest));
+    }
+    learner.ask(WRITER, &RetentionRequest::Delete(billing()));
+    assert_eq!(diverged(&learner), 2);
 }
