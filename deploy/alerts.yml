@@ -174,11 +174,16 @@ groups:
           summary: "Consumer {{ $labels.consumer }} lags by {{ $value | humanizeDuration }}, and its lag grows."
           runbook: docs/runbook.md#consumer-behind
       - alert: TwostepConsumerBehind
-        # The median, because a node may lag or lie.
-        expr: quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
+        # The median, because a node may lag or lie. Each consumer has its own alert, so that one
+        # member's lasting trouble hides no other's. The last line serves nodes before release 0.5.0.
+        expr: >-
+          quantile by (job, consumer) (0.5, twostep_consumer_overrun) > 0
+          or quantile by (job, consumer) (0.5, twostep_consumer_held_bytes)
+          >= on (job) group_left () quantile by (job) (0.5, clamp_min(floor(twostep_consumer_hold_bytes / 2), 1))
+          or on (job) quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A named consumer has used at least half of consumer_hold, or has already missed operations."
+          summary: "Consumer {{ $labels.consumer }} has used at least half of consumer_hold, or has already missed operations."
           runbook: docs/runbook.md#consumer-behind
       - alert: TwostepClientNearQuota
         expr: quantile by (job) (0.5, twostep_clients_near_quota) > 0
@@ -187,11 +192,13 @@ groups:
           summary: "A client has used at least 90 % of its quota. At 100 %, its appends are refused."
           runbook: docs/runbook.md#client-near-quota
       - alert: TwostepConsumerDiverged
-        expr: quantile by (job) (0.5, twostep_consumers_diverged) > 0
+        expr: >-
+          quantile by (job, consumer) (0.5, twostep_consumer_diverged) > 0
+          or on (job) quantile by (job) (0.5, twostep_consumers_diverged) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Replicas of a named consumer report different digests."
+          summary: "Consumer {{ $labels.consumer }} reports another digest than its peers."
           runbook: docs/runbook.md#consumer-diverged
       - alert: TwostepOrderStalled
         expr: twostep_stalled_seconds{work=~"decrees|checkpoints"} > 0

@@ -50,3 +50,27 @@ tests:
           - {labels: '{alertname="TwostepConsumerLagGrowing", consumer="dead"}', value: 1}
           - {labels: '{alertname="TwostepLeaderChanges"}', value: 1}
           - {labels: '{alertname="TwostepGatewayDown"}', value: 1}
+  - interval: 1m
+    input_series:
+      - {series: 'twostep_consumer_hold_bytes{job="new", instance="0"}', values: 1000x30}
+      - {series: 'twostep_consumers_at_risk{job="new", instance="0"}', values: 0x20 1x10}
+      - {series: 'twostep_consumers_overrun{job="new", instance="0"}', values: 1x30}
+      - {series: 'twostep_consumers_diverged{job="new", instance="0"}', values: 1x20 2x10}
+      - {series: 'twostep_consumer_overrun{job="new", instance="0", consumer="abandoned"}', values: 1x30}
+      - {series: 'twostep_consumer_diverged{job="new", instance="0", consumer="abandoned"}', values: 1x30}
+      - {series: 'twostep_consumer_held_bytes{job="new", instance="0", consumer="slow"}', values: 0x20 500x10}
+      - {series: 'twostep_consumer_held_bytes{job="new", instance="0", consumer="fine"}', values: 499x30}
+      - {series: 'twostep_consumer_diverged{job="new", instance="0", consumer="wrong"}', values: 0x20 1x10}
+      - {series: 'twostep_consumers_at_risk{job="old", instance="0"}', values: 0x30}
+      - {series: 'twostep_consumers_overrun{job="old", instance="0"}', values: 1x30}
+      - {series: 'twostep_consumers_diverged{job="old", instance="0"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (alertname, job, consumer) (ALERTS{alertstate="firing", alertname=~"TwostepConsumer.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="TwostepConsumerBehind", job="new", consumer="abandoned"}', value: 1}
+          - {labels: '{alertname="TwostepConsumerBehind", job="new", consumer="slow"}', value: 1}
+          - {labels: '{alertname="TwostepConsumerBehind", job="old"}', value: 1}
+          - {labels: '{alertname="TwostepConsumerDiverged", job="new", consumer="abandoned"}', value: 1}
+          - {labels: '{alertname="TwostepConsumerDiverged", job="new", consumer="wrong"}', value: 1}
+          - {labels: '{alertname="TwostepConsumerDiverged", job="old"}', value: 1}
