@@ -11,6 +11,7 @@ use crate::producer_command::{RESUME, append, numbers};
 use crate::support::{Ended, Testnet, base_port, run, twostep};
 
 const FOUNDERS: [&str; 4] = ["acme", "bolt", "cora", "dune"];
+const REVOKED: &str = "revoked or replaced";
 
 /// Each founder has `node-K`, `admin-K` and `client-K`. Three admins must sign.
 struct Consortium {
@@ -115,9 +116,9 @@ impl Consortium {
             "cluster show",
         ] {
             self.run(&format!("{words} --timeout 2s --cluster {folder}"))
-                .refused("revoked");
+                .refused(REVOKED);
         }
-        append(&self.path(folder), "--timeout 2s", "stolen\n").refused("revoked");
+        append(&self.path(folder), "--timeout 2s", "stolen\n").refused(REVOKED);
     }
 }
 
@@ -321,6 +322,7 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
         ],
     );
     append(&all.path("client-4"), "", "hello\n").ok();
+    append(&all.path("client-3"), "", "farewell\n").ok();
 
     let read = all.change("members expel dune");
     has_all(
@@ -334,6 +336,12 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
     );
     all.assert_powerless("client-3");
     all.assert_powerless("admin-3");
+    let reader = all.path("client-0");
+    let (_, port) = gateway_of(&mut all.net, &reader, "");
+    let line = "GET /order/page?from=oldest&until=newest&details=1";
+    let page: Value = request(port, line, "", b"").unwrap().1.parse().unwrap();
+    let authors = [0, 1].map(|place| &page["operations"][place]["member"]);
+    assert_eq!(authors, ["eden", "dune"]);
     has_all(&all.run(expel).ok().stderr, &["done already"]);
     all.run(&expel.replace("dune", "dnue"))
         .refused("no member dnue");

@@ -189,7 +189,7 @@ fn write_head(
     if let Layout::Details(names) = layout {
         let (batch, decree) = (one.ends_batch, one.ends_decree);
         write!(out, r#","ends_batch":{batch},"ends_decree":{decree}"#)?;
-        if let Some(owner) = names.owner(one.client) {
+        if let Some(owner) = names.name(one.client) {
             out.write_all(br#","member":"#)?;
             serde_json::to_writer(&mut *out, &owner.member)?;
             if let Some(label) = &owner.label {

@@ -52,7 +52,7 @@ pub enum ClusterRequest {
     },
     /// A read.
     ShowMembers,
-    /// A read of some clients above this one that have an owner or new keys. The answer is empty only
+    /// A read of some clients above this one that have a name or new keys. The answer is empty only
     /// if there are none.
     ListNames { after: ClientId },
     /// The same for the entries of the history above this position.

@@ -52,8 +52,9 @@ impl Ownership {
     }
 
     pub fn clients_of(&self, member: &str) -> Vec<ClientId> {
-        let own = self.names.owned().filter(|(_, it)| it.member == member);
-        own.map(|(client, _)| client).collect()
+        let all = self.names.named().map(|(client, _)| client);
+        all.filter(|it| self.member_of(*it) == Some(member))
+            .collect()
     }
 
     /// Names each client by its own id. The cluster may forget later keys before the change is submitted.
@@ -98,6 +99,7 @@ impl Ownership {
                         client,
                         keys,
                         owner,
+                        former_owner: None,
                     }]);
                 }
                 _ => {}

@@ -12,7 +12,7 @@ use crate::execution::history::Entry;
 use crate::execution::members::{ClientName, Member, Owner};
 use crate::types::ClientId;
 
-/// The clients that have an owner or new keys.
+/// The clients that have a name or new keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     clients: BTreeMap<ClientId, ClientName>,
@@ -39,6 +39,18 @@ impl Names {
         self.clients.get(&client)?.owner.as_ref()
     }
 
+    /// The present owner, or the last one of a revoked client. Only for people to read.
+    pub fn name(&self, client: ClientId) -> Option<&Owner> {
+        let known = self.clients.get(&client)?;
+        known.owner.as_ref().or(known.former_owner.as_ref())
+    }
+
+    /// Ascending by id.
+    pub fn named(&self) -> impl Iterator<Item = (ClientId, &Owner)> {
+        let all = self.clients.keys();
+        all.filter_map(|client| Some((*client, self.name(*client)?)))
+    }
+
     /// The client that has these keys at present.
     pub fn client_of(&self, keys: ClientId) -> ClientId {
         self.by_keys.get(&keys).copied().unwrap_or(keys)
@@ -49,15 +61,9 @@ impl Names {
         self.clients.get(&client).map_or(client, |it| it.keys)
     }
 
-    /// Ascending by id.
-    pub fn owned(&self) -> impl Iterator<Item = (ClientId, &Owner)> {
-        let all = self.clients.iter();
-        all.filter_map(|(client, it)| Some((*client, it.owner.as_ref()?)))
-    }
-
     /// The id of a client, and its name if it has one: `3f… (acme/gateway)`.
     pub fn in_words(&self, client: ClientId) -> String {
-        match self.owner(client) {
+        match self.name(client) {
             Some(owner) => format!("{client} ({owner})"),
             None => client.to_string(),
         }

@@ -96,7 +96,7 @@ impl Named {
     /// `keys` may also be the id of the client.
     pub(super) fn of(keys: ClientId, members: &Members) -> Named {
         let client = members.keys.client_of(keys);
-        let owner = members.owner(client).cloned();
+        let owner = members.name(client).cloned();
         Named { client, owner }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,12 +24,16 @@ pub const REKEY_PERIOD: Duration = Duration::from_secs(60);
 /// A member's share of the keys that the list remembers. At its full rate, each stays for a period, so
 /// that acceptors still know the keys of a proposal in flight.
 pub(super) const REPLACED_MAX: usize = 128;
+/// Only signed changes revoke, so no member alone can displace the names of revoked clients.
+pub(super) const FORMER_MAX: usize = 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     members: BTreeMap<String, Member>,
     /// Only listed clients have an owner.
     owners: BTreeMap<ClientId, Owner>,
+    /// The last owners of revoked clients, whose operations stay in the order. They give no rights.
+    former: BTreeMap<ClientId, Former>,
     pub keys: KeyTable,
     /// The list of clients counts these changes, too. The numbers of signed changes skip them.
     pub unsigned_changes: u64,
@@ -51,6 +56,13 @@ pub struct Owner {
     pub label: Option<String>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Former {
+    /// Later revocations have higher numbers.
+    number: u64,
+    owner: Owner,
+}
+
 /// What people call a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientName {
@@ -58,6 +70,8 @@ pub struct ClientName {
     /// The id of its present keys.
     pub keys: ClientId,
     pub owner: Option<Owner>,
+    /// The owner that a revoked client had last.
+    pub former_owner: Option<Owner>,
 }
 
 /// A piece of the table in a snapshot.
@@ -68,6 +82,7 @@ pub(crate) enum MembersFrame {
     Owner(ClientId, Owner),
     /// The keys, their client, and whether it still has them.
     Keys(ClientId, ClientId, bool),
+    Former(ClientId, Former),
 }
 
 impl fmt::Display for Owner {
@@ -97,6 +112,7 @@ impl Members {
     pub const NONE: Members = Members {
         members: BTreeMap::new(),
         owners: BTreeMap::new(),
+        former: BTreeMap::new(),
         keys: KeyTable::EMPTY,
         unsigned_changes: 0,
     };
@@ -116,6 +132,15 @@ impl Members {
 
     pub fn owner(&self, client: ClientId) -> Option<&Owner> {
         self.owners.get(&client)
+    }
+
+    /// The present owner, or the last one of a revoked client. Only for people to read.
+    pub fn name(&self, client: ClientId) -> Option<&Owner> {
+        self.owner(client).or_else(|| self.former_owner(client))
+    }
+
+    fn former_owner(&self, client: ClientId) -> Option<&Owner> {
+        Some(&self.former.get(&client)?.owner)
     }
 
     pub fn member_of(&self, client: ClientId) -> Option<&str> {
@@ -159,9 +184,21 @@ impl Members {
         let own = self.clients_of(name);
         for client in &own {
             clients.revoke(self.keys.keys_of(*client));
-            self.owners.remove(client);
         }
+        self.disown(&own);
         !own.is_empty()
+    }
+
+    /// These clients have an owner, and are revoked.
+    fn disown(&mut self, revoked: &[ClientId]) {
+        let last = self.former.values().map(|it| it.number).max().unwrap_or(0);
+        for (number, client) in (last + 1..).zip(revoked) {
+            let owner = self.owners.remove(client).expect("it has an owner");
+            self.former.insert(*client, Former { number, owner });
+        }
+        let newest = last + revoked.len() as u64;
+        self.former
+            .retain(|_, it| it.number + FORMER_MAX as u64 > newest);
     }
 
     /// Makes the member's next rotation displace its own oldest keys, if it has its share.
@@ -210,20 +247,23 @@ impl Members {
             let listed = clients.iter().map(|(keys, _)| keys);
             self.keys.retain(&revoked.chain(listed).collect());
         }
-        let keys = &self.keys;
-        self.owners
-            .retain(|client, _| clients.get(keys.keys_of(*client)).is_some());
+        let is_listed = |client: &ClientId| clients.get(self.keys.keys_of(*client)).is_some();
+        self.former.retain(|client, _| !is_listed(client));
+        let revoked = Vec::from_iter(self.owners.keys().copied().filter(|it| !is_listed(it)));
+        self.disown(&revoked);
     }
 
-    /// The first `count` clients above this one that have an owner or new keys, ascending.
+    /// The first `count` clients above this one that have a name or new keys, ascending.
     pub fn names_after(&self, after: ClientId, count: usize) -> Vec<ClientName> {
-        let owned = self.owners.range(after..).map(|(client, _)| *client);
-        let owned = owned.filter(|client| *client != after).take(count);
-        let all = BTreeSet::from_iter(owned.chain(self.keys.clients_after(after).take(count)));
+        let above = (Excluded(after), Unbounded);
+        let mut all = BTreeSet::from_iter(self.keys.clients_after(after).take(count));
+        all.extend(self.owners.range(above).take(count).map(|it| *it.0));
+        all.extend(self.former.range(above).take(count).map(|it| *it.0));
         let name = |client| ClientName {
             client,
             keys: self.keys.keys_of(client),
             owner: self.owner(client).cloned(),
+            former_owner: self.former_owner(client).cloned(),
         };
         all.into_iter().take(count).map(name).collect()
     }
@@ -239,7 +279,9 @@ impl Members {
         let keys =
             keys.map(|(keys, client, are_present)| MembersFrame::Keys(keys, client, are_present));
         let count = count.map(MembersFrame::UnsignedChanges).into_iter();
-        count.chain(members).chain(owners).chain(keys)
+        let former = self.former.iter();
+        let former = former.map(|(client, it)| MembersFrame::Former(*client, it.clone()));
+        count.chain(members).chain(owners).chain(keys).chain(former)
     }
 
     pub(crate) fn feed(&mut self, frame: MembersFrame) {
@@ -247,9 +289,32 @@ impl Members {
             MembersFrame::UnsignedChanges(count) => self.unsigned_changes = count,
             MembersFrame::Member(name, member) => drop(self.members.insert(name, member)),
             MembersFrame::Owner(client, owner) => self.set_owner(client, owner),
+            MembersFrame::Former(client, former) => drop(self.former.insert(client, former)),
             MembersFrame::Keys(keys, client, are_present) => {
                 self.keys.insert(keys, client, are_present);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_revoked_clients_keep_their_names() {
+        let (mut members, nobody) = (Members::default(), ClientDirectory::default());
+        // The ids descend, so their order cannot pass for that of the revocations.
+        let id = |number: usize| ClientId((u128::MAX - number as u128).to_be_bytes());
+        for number in 0..=FORMER_MAX {
+            let owner = Owner {
+                member: "acme".to_owned(),
+                label: None,
+            };
+            members.set_owner(id(number), owner);
+            members.follow(&nobody);
+        }
+        assert_eq!(members.former.len(), FORMER_MAX);
+        assert!(members.name(id(0)).is_none() && members.name(id(1)).is_some());
     }
 }

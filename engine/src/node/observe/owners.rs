@@ -26,7 +26,7 @@ impl Owners {
 
     pub fn of_clients(members: &Members, clients: impl Iterator<Item = ClientId>) -> Owners {
         let named =
-            |client: ClientId| Some((client.to_string(), members.owner(client)?.to_string()));
+            |client: ClientId| Some((client.to_string(), members.name(client)?.to_string()));
         Owners(clients.filter_map(named).collect())
     }
 

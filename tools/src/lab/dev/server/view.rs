@@ -84,8 +84,8 @@ impl Viewer {
     async fn owners(&self) -> Result<BTreeMap<String, String>> {
         let (_, pool) = self.pools.first().context("no client could connect")?;
         let names = members::Names::read(pool).await?;
-        let owned = names.owned();
-        Ok(owned
+        Ok(names
+            .named()
             .map(|(client, it)| (client.to_string(), it.to_string()))
             .collect())
     }

@@ -296,3 +296,26 @@ fn snapshots_and_restores_keep_members_keys_and_history() {
     restored.session(70, WRITER);
     assert_eq!(restored.rekey(ACME, WRITER, 71), DONE);
 }
+
+#[test]
+fn a_revoked_client_keeps_its_name_without_its_rights_until_it_is_listed_again() {
+    let mut learner = Learner::with_members();
+    assert_eq!(learner.rekey(ACME, WRITER, 70), DONE);
+    learner.change_as_of_old(Change::RevokeClient(client_id(WRITER)));
+    assert_eq!(learner.change(expulsion(&learner)), DONE);
+    let names = |learner: &Learner| {
+        let members = learner.executor.registry.members();
+        [WRITER, OTHER].map(|it| members.name(client_id(it)).map(ToString::to_string))
+    };
+    let mut learner = learner.reloaded();
+    let both = ["acme/gateway", "bolt"].map(|it| Some(it.to_owned()));
+    assert_eq!(names(&learner), both);
+    assert_eq!(
+        learner.rekey(ACME, WRITER, 71),
+        refused(ClusterRefusal::NotOwner)
+    );
+
+    let again = Edit::set_client(&ClientEntry::new(identity(OTHER).public()), true);
+    assert_eq!(learner.change(vec![again]), DONE);
+    assert_eq!(names(&learner), [both[0].clone(), None]);
+}
