@@ -11,8 +11,6 @@
 //! a new variant at the end. If it comes with a later protocol version, learners must answer it with
 //! `Malformed` before that version, as programs that cannot parse it do.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, Signable};
 
@@ -50,8 +48,8 @@ pub enum ClusterRequest {
         client: ClientId,
         new: NewKeys,
     },
-    /// A read.
-    ShowMembers,
+    /// A read of some members whose names are above this one. The answer is empty only if there are none.
+    ListMembers { after: String },
     /// A read of some clients above this one that have a name or new keys. The answer is empty only
     /// if there are none.
     ListNames { after: ClientId },
@@ -76,7 +74,7 @@ pub enum ClusterAnswer {
     IsQuotaFull(bool),
     Usage(Vec<ClientUsage>),
     Settings(AgreedSettings),
-    Members(BTreeMap<String, Member>),
+    Members(Vec<(String, Member)>),
     Names(Vec<ClientName>),
     History(Vec<Entry>),
 }
@@ -172,6 +170,7 @@ impl ClusterAnswer {
             let is_shorter = out.len() > bytes_max
                 && match &mut self {
                     ClusterAnswer::Usage(all) => halve(all),
+                    ClusterAnswer::Members(all) => halve(all),
                     ClusterAnswer::Names(all) => halve(all),
                     ClusterAnswer::History(all) => {
                         halve(all) || all.first_mut().is_some_and(Entry::shorten)

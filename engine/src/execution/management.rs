@@ -56,7 +56,10 @@ pub(super) fn read(
         Some(ClusterRequest::IsQuotaFull) => ClusterAnswer::IsQuotaFull(
             tables.usage().room(sender) == Some(0) && !registry.makes_blocks(sender),
         ),
-        Some(ClusterRequest::ShowMembers) => ClusterAnswer::Members(members.all().clone()),
+        Some(ClusterRequest::ListMembers { after }) => {
+            let later = members.all().iter().filter(|(name, _)| **name > after);
+            ClusterAnswer::Members(later.map(|(name, it)| (name.clone(), it.clone())).collect())
+        }
         Some(ClusterRequest::ListNames { .. } | ClusterRequest::ListHistory { .. })
             if registry.roster().is_order_withheld(sender) && !registry.is_admin(sender) =>
         {

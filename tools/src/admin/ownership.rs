@@ -28,10 +28,7 @@ impl Ownership {
         if !Rule::Members.holds_in(client.configuration().version()) {
             return Ok(Ownership::default());
         }
-        let members = match call_cluster(session, &ClusterRequest::ShowMembers).await? {
-            ClusterAnswer::Members(members) => members,
-            other => bail!("the cluster answered {other:?} in place of its members"),
-        };
+        let members = ask_members(session).await?;
         let names = ask_names(session).await?;
         Ok(Ownership { members, names })
     }
@@ -106,6 +103,18 @@ impl Ownership {
             }
         }
         after
+    }
+}
+
+async fn ask_members(session: &Session) -> Result<BTreeMap<String, Member>> {
+    let mut all = BTreeMap::new();
+    loop {
+        let after = all.keys().next_back().cloned().unwrap_or_default();
+        match call_cluster(session, &ClusterRequest::ListMembers { after }).await? {
+            ClusterAnswer::Members(page) if page.is_empty() => return Ok(all),
+            ClusterAnswer::Members(page) => all.extend(page),
+            other => bail!("the cluster answered {other:?} in place of its members"),
+        }
     }
 }
 

@@ -79,11 +79,15 @@ impl Extend<ClientName> for Names {
     }
 }
 
-/// By a fresh read. There are none before protocol version 5.
+/// Each page is a fresh read. There are none before protocol version 5.
 pub async fn read_members(pool: &SessionPool) -> Result<BTreeMap<String, Member>, ConsumerError> {
-    match read(pool, &ClusterRequest::ShowMembers).await? {
-        Some(ClusterAnswer::Members(all)) => Ok(all),
-        _ => Ok(BTreeMap::new()),
+    let mut all = BTreeMap::new();
+    loop {
+        let after = all.keys().next_back().cloned().unwrap_or_default();
+        match read(pool, &ClusterRequest::ListMembers { after }).await? {
+            Some(ClusterAnswer::Members(page)) if !page.is_empty() => all.extend(page),
+            _ => return Ok(all),
+        }
     }
 }
 

@@ -76,9 +76,15 @@ fn judge_list(executor: &NodeExecutor, facts: &Facts, keyring: &Keyring) -> Resu
 }
 
 fn judge_owners(executor: &mut NodeExecutor, facts: &Facts) -> Result<(), String> {
-    let Some(ClusterAnswer::Members(members)) = ask(executor, &ClusterRequest::ShowMembers) else {
-        return Err("shows no members".to_owned());
-    };
+    let mut members = BTreeMap::new();
+    loop {
+        let after = members.keys().next_back().cloned().unwrap_or_default();
+        match ask(executor, &ClusterRequest::ListMembers { after }) {
+            Some(ClusterAnswer::Members(page)) if page.is_empty() => break,
+            Some(ClusterAnswer::Members(page)) => members.extend(page),
+            _ => return Err("shows no members".to_owned()),
+        }
+    }
     let names = BTreeSet::from_iter(members.keys().cloned());
     let nodes = members.iter();
     let nodes = nodes.flat_map(|(name, it)| it.nodes.iter().map(|node| (*node, name.clone())));

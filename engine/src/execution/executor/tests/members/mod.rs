@@ -10,10 +10,10 @@ use super::*;
 use crate::clients::{Admins, ClientEntry};
 use crate::configuration::Successor;
 use crate::configuration::testing::identity;
-use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal};
+use crate::execution::cluster_request::{ClusterAnswer, ClusterRefusal, ClusterRequest};
 use crate::execution::edits::Edit;
 use crate::execution::history::OWN_MAX;
-use crate::execution::members::{REKEYS_MAX, REPLACED_MAX};
+use crate::execution::members::{MEMBERS_MAX, REKEYS_MAX, REPLACED_MAX};
 use crate::execution::retention::setting::Retention;
 use crate::execution::retention::wire::{ConsumerId, RetentionRequest};
 use crate::message::admin::Change;
@@ -318,4 +318,27 @@ fn a_revoked_client_keeps_its_name_without_its_rights_until_it_is_listed_again()
     let again = Edit::set_client(&ClientEntry::new(identity(OTHER).public()), true);
     assert_eq!(learner.change(vec![again]), DONE);
     assert_eq!(names(&learner), [both[0].clone(), None]);
+}
+
+#[test]
+fn small_replies_list_all_members_in_pages() {
+    let limits = Limits {
+        reply_bytes_max: 1024,
+        ..Limits::default()
+    };
+    let mut learner = Learner::of(cluster_with(5, limits), KeyValue::new());
+    let names = Vec::from_iter((0..MEMBERS_MAX).map(|number| format!("{number:064}")));
+    let edits = names.iter().map(|name| member(name)).collect();
+    assert_eq!(learner.change(edits), DONE);
+    let mut listed: Vec<String> = Vec::new();
+    while listed.len() < names.len() {
+        let after = listed.last().cloned().unwrap_or_default();
+        let answer = learner.request(ACME, &ClusterRequest::ListMembers { after }.to_bytes());
+        let ClusterAnswer::Members(page) = answer else {
+            panic!("{answer:?}");
+        };
+        assert!(!page.is_empty());
+        listed.extend(page.into_iter().map(|(name, _)| name));
+    }
+    assert_eq!(listed, names);
 }
