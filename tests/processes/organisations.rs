@@ -397,3 +397,23 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
         &["member dune has 1 of the nodes"],
     );
 }
+
+#[test]
+fn a_node_logs_the_changes_that_it_missed_and_also_without_a_disk() {
+    for durability in ["sync", "none"] {
+        let mut net = Testnet::running(4, &format!("--durability {durability}"));
+        let admin = net.dir.path().join("admin-0");
+        let name = |member| {
+            let words = format!("cluster members add {member} --cluster {}", admin.display());
+            run(twostep(&words)).ok();
+        };
+        name("acme");
+        net.wait_log(3, "acme is a member");
+        if durability == "sync" {
+            net.kill(3);
+            name("bolt");
+            net.restart(3..4);
+            net.wait_log(3, "bolt is a member");
+        }
+    }
+}

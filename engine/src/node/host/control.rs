@@ -40,6 +40,7 @@ impl Host {
                 self.watch_peers(&readiness, self.time(now));
                 self.tell_hindrance(links, &readiness);
             }
+            self.change_log.catch_up();
             if self.list_watch.is_due(&self.resources.verifier.directory()) {
                 links.refuse_unlisted();
             }

@@ -13,6 +13,7 @@
 
 mod archive_questions;
 mod base_snapshot;
+mod change_log;
 mod client_pauses;
 pub mod control;
 mod effects;

@@ -12,6 +12,7 @@ use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 use twostep_net::{ClockOffset, WakeUp, queue};
 
+use super::change_log::ChangeLog;
 use super::client_pauses::ClientPauses;
 use super::effects::{Outbox, Sink};
 use super::execution::Execution;
@@ -115,6 +116,7 @@ pub struct Host {
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
     pub(super) list_watch: ListWatch,
+    pub(super) change_log: ChangeLog,
     pub(super) wall_clock: WallClock,
     /// The last [`Input::Wake`].
     pub(super) wake_at: Option<Timestamp>,

@@ -11,6 +11,7 @@ use tracing::info;
 use twostep_net::pool::Pool;
 use twostep_net::{ClockOffset, Transport, WakeUp, queue};
 
+use super::change_log::ChangeLog;
 use super::client_pauses::ClientPauses;
 use super::control::READINESS_EVERY;
 use super::effects::Outbox;
@@ -249,6 +250,7 @@ impl Start {
             order.order.on_low(replica.horizon().low);
         }
         executor.meter_into(Arc::clone(&order.order.space().metered));
+        let change_log = ChangeLog::new(executor.stream());
         order.order.on_started();
         self.stall.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));
@@ -304,6 +306,7 @@ impl Start {
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
             list_watch: ListWatch::default(),
+            change_log,
             wall_clock: WallClock::new(self.clock.clone()),
             wake_at: None,
             sleep: SleepWatch::new(config.cluster.read_lease),

@@ -9,7 +9,6 @@ use rangemap::RangeSet;
 use tracing::warn;
 use twostep_protocol::__private::Rule;
 
-use super::change_log::ChangeLog;
 use super::peers::{Bulletin, HeardBulletin};
 use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
@@ -226,9 +225,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     let mut limiter = NoopFillLimiter::default();
     let mut changes = 0;
     let mut floors = RecentFloors::default();
-    let mut change_log = ChangeLog::new(&upkeep.order.recent);
     for round in 0..u64::MAX {
-        change_log.catch_up(&upkeep.order.recent);
         for heard in upkeep.order.peers.lock().heard.values_mut() {
             heard.age_rounds = heard.age_rounds.saturating_add(1);
         }

@@ -19,7 +19,6 @@
 pub(crate) mod backed_up;
 pub(crate) mod backup_copy;
 mod census;
-mod change_log;
 mod client_links;
 mod consumers;
 mod contents;

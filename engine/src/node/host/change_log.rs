@@ -4,18 +4,24 @@ use tracing::info;
 
 use crate::execution::recent::SharedDecrees;
 
-/// The position of the last entry of the history that is in the log, or that came before the start.
-pub(super) struct ChangeLog(u64);
+pub(super) struct ChangeLog {
+    tables: SharedDecrees,
+    /// The position of the last entry of the history that is in the log, or that came before the start.
+    logged: u64,
+}
 
 impl ChangeLog {
     pub fn new(tables: &SharedDecrees) -> ChangeLog {
-        ChangeLog(tables.history().newest())
+        ChangeLog {
+            tables: tables.clone(),
+            logged: tables.history().newest(),
+        }
     }
 
-    pub fn catch_up(&mut self, tables: &SharedDecrees) {
-        let new = Vec::from_iter(tables.history().after(self.0).cloned());
+    pub fn catch_up(&mut self) {
+        let new = Vec::from_iter(self.tables.history().after(self.logged).cloned());
         for entry in new {
-            self.0 = entry.position;
+            self.logged = entry.position;
             let changes = entry.changes().join("; ");
             info!(
                 "change in decree {}, {}: {changes}",
