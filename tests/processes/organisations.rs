@@ -350,6 +350,8 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
         shown["members"],
         serde_json::json!(["acme", "bolt", "cora", "eden"])
     );
+    let history = all.line("cluster history --cluster admin-0");
+    has_all(&history, &["node 3 (dune) leaves"]);
     for entry in all.lines("cluster history") {
         let signers = entry["signers"].as_array().unwrap().iter();
         let mut members = Vec::from_iter(signers.map(|it| it["member"].as_str().unwrap()));

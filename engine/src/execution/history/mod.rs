@@ -15,7 +15,7 @@ use super::edits::Edit;
 use super::members::{Members, Owner};
 use super::retention::setting::RetentionSetting;
 use crate::configuration::Configuration;
-use crate::types::{ClientId, NodeSet};
+use crate::types::{ClientId, NodeId, NodeSet};
 
 pub const SIGNED_MAX: usize = 4096;
 pub const OWN_MAX: usize = 256;
@@ -84,12 +84,19 @@ pub enum Happening {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochSummary {
     epoch: u32,
-    joining: Vec<u16>,
-    leaving: Vec<u16>,
+    joining: Vec<NamedNode>,
+    leaving: Vec<NamedNode>,
     new_admins: Vec<Named>,
     leaving_admins: Vec<Named>,
     /// Each setting that changes, with its new value.
     settings: Vec<(String, String)>,
+}
+
+/// A node with the member that it had at the time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct NamedNode {
+    node: u16,
+    member: Option<String>,
 }
 
 impl Named {
@@ -107,7 +114,12 @@ impl EpochSummary {
         next: &Configuration,
         members: &Members,
     ) -> EpochSummary {
-        let numbers = |nodes: NodeSet| nodes.minus(next.stayed()).iter().map(|it| it.0).collect();
+        let named = |NodeId(node)| {
+            let owner = members.all().iter().find(|it| it.1.nodes.contains(&node));
+            let member = owner.map(|(name, _)| name.clone());
+            NamedNode { node, member }
+        };
+        let changing = |nodes: NodeSet| nodes.minus(next.stayed()).iter().map(named).collect();
         let only_in = |one: &Configuration, other: &Configuration| {
             let admins = one
                 .admins()
@@ -127,8 +139,8 @@ impl EpochSummary {
         }
         EpochSummary {
             epoch: next.epoch().0,
-            joining: numbers(next.nodes()),
-            leaving: numbers(now.nodes()),
+            joining: changing(next.nodes()),
+            leaving: changing(now.nodes()),
             new_admins: only_in(next, now),
             leaving_admins: only_in(now, next),
             settings,

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::{Entry, EpochSummary, Happening, Item, Named};
+use super::{Entry, EpochSummary, Happening, Item, Named, NamedNode};
 use crate::execution::edits::{Edit, Rights};
 use crate::execution::retention::setting::Retention;
 
@@ -11,6 +11,15 @@ impl Display for Named {
         match &self.owner {
             Some(owner) => write!(f, "{} ({owner})", self.client),
             None => self.client.fmt(f),
+        }
+    }
+}
+
+impl Display for NamedNode {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match &self.member {
+            Some(member) => write!(f, "{} ({member})", self.node),
+            None => self.node.fmt(f),
         }
     }
 }
@@ -114,7 +123,7 @@ fn write_rights(rights: &Rights, f: &mut Formatter<'_>) -> fmt::Result {
 
 impl Display for EpochSummary {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let nodes = |nodes: &[u16], verb| {
+        let nodes = |nodes: &[NamedNode], verb| {
             Vec::from_iter(nodes.iter().map(|it| format!("node {it} {verb}")))
         };
         let admins = |admins: &[Named], verb| {
@@ -134,7 +143,8 @@ impl Display for EpochSummary {
         .concat();
         write!(f, "epoch {} is planned", self.epoch)?;
         if all.is_empty() {
-            return f.write_str(", with the same nodes and admins");
+            // The replicated state has no addresses to compare.
+            return f.write_str(": only the addresses, roles or keys of nodes change");
         }
         write!(f, ": {}", list(&all))
     }
