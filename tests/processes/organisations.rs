@@ -259,7 +259,11 @@ fn one_admin_alone_changes_nothing_of_the_others() {
         for flag in ["", "--now"] {
             let words =
                 format!("consumers delete billing --client {victim} {flag} --cluster {sender}");
-            all.run(&words).refused("admin of the consumer's member");
+            let refused = all.run(&words);
+            has_all(
+                &refused.refused("admin of the consumer's member").stderr,
+                &["(acme/gateway)", "cluster clients release"],
+            );
         }
     }
     assert_eq!(
@@ -270,6 +274,23 @@ fn one_admin_alone_changes_nothing_of_the_others() {
         )
     );
     assert_eq!(all.lines("consumers").len(), 1);
+
+    let stale = [
+        format!("clients revoke {victim}"),
+        "set retention=9d".to_owned(),
+    ];
+    for (words, file) in stale.iter().zip(["revoke.toml", "retention.toml"]) {
+        all.line(&format!(
+            "cluster {words} --yes --out {file} --cluster admin-0"
+        ));
+    }
+    all.change("set retention=8d");
+    all.change(&format!("clients release {victim} --consumer billing"));
+    assert!(all.lines("consumers").is_empty());
+    for file in ["revoke.toml", "retention.toml"] {
+        let read = all.run(&format!("cluster sign {file} --cluster admin-1"));
+        has_all(&read.ok().stderr, &["another one has taken its number"]);
+    }
 
     let read = all.change("members add dune --node 2");
     has_all(

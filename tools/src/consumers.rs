@@ -147,10 +147,20 @@ async fn delete(
         false => None,
     };
     let cursor = cursor.map_or_else(String::new, |it| format!(" {it}"));
-    let existed = match at_once {
-        true => release(pool, name, owner).await?,
-        false => pool.delete_consumer(name, owner).await?,
+    let deleted = match at_once {
+        true => release(pool, name, owner).await,
+        false => pool.delete_consumer(name, owner).await,
     };
+    if let (Err(ConsumerError::Forbidden), Some(owner)) = (&deleted, owner)
+        && let Ok(names) = Names::read(pool).await
+    {
+        let why = format!(
+            "this needs client {}, or an admin of the consumer's member. Otherwise the admins sign `twostep cluster clients release {owner} --consumer NAME --out FILE`",
+            names.in_words(owner)
+        );
+        bail!(Failure(Status::Refused, why));
+    }
+    let existed = deleted?;
     if !existed {
         let why = format!(
             "the client has no consumer {name:?}. `twostep consumers` lists them; an admin deletes that of another client with --client"

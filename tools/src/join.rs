@@ -129,6 +129,10 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
             "this is node {node}, at {}. Start it:\n  twostep node --config {dir}/config.toml",
             cluster.addresses[usize::from(node.0)]
         ),
+        // Only the backup knows what a restored cluster runs.
+        None if cluster.backup.is_some() => print_notice!(
+            "this is a client or an admin. Once the nodes run:\n  twostep cluster show --cluster {dir}"
+        ),
         None if only_orders(configuration) => print_notice!(
             "this is a client or an admin. Once the nodes run:\n  echo hello | twostep client append --cluster {dir}"
         ),

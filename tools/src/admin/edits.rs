@@ -14,7 +14,7 @@ use twostep_engine::configuration::Successor;
 use twostep_engine::node::program::explained;
 use twostep_engine::types::NodeId;
 
-use super::change_file::{check_is_admin, lacks_signatures};
+use super::change_file::{NUMBER_TAKEN, check_is_admin, lacks_signatures};
 use super::copies::wait_for_copies;
 use super::edits_file::SignedEdits;
 use super::epochs::{self, confirm};
@@ -108,9 +108,7 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedEdits) -> Re
     if !signed.is_numbered() {
         signed.follow(changes(connection)?);
     } else if ownership.is_some() && signed.change.number <= changes(connection)? {
-        bail!(refused(
-            "this change is done, or another one has taken its number; `twostep cluster history` tells which. Finish each change before you make the next"
-        ));
+        bail!(refused(NUMBER_TAKEN));
     }
     let folder = connection.folder()?;
     let edits = &signed.change.edits;

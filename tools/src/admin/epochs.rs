@@ -146,7 +146,7 @@ pub fn wait_for_state(
         let nodes = nodes.join(", ");
         if Instant::now() > until {
             bail!(
-                "too few nodes would have the state: {nodes} are down, or still fetch it. Wait until they are ready, or replace them first"
+                "too few nodes would have the state: nodes {nodes} are down, or still fetch it. Wait until they are ready, or replace them first"
             );
         }
         if !std::mem::replace(&mut told, true) {

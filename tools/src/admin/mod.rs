@@ -241,7 +241,13 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             }
             let ownership = match Ownership::read(connection) {
                 Ok(ownership) => {
-                    change_file::check_is_admin(&connection.folder()?).map(|()| ownership)?
+                    let folder = connection.folder()?;
+                    change_file::check_is_admin(&folder)?;
+                    // Earlier releases sign such a file, so it is no error.
+                    if read(change, &folder)?.numbered.number <= edits::changes(connection)? {
+                        print_notice!("WARNING: {}", change_file::NUMBER_TAKEN);
+                    }
+                    ownership
                 }
                 Err(error) => {
                     print_notice!(

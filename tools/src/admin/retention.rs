@@ -19,7 +19,7 @@ use twostep_engine::node::program::explained;
 use twostep_engine::order::ask_most;
 use twostep_engine::order::messages::{Question, Topic};
 
-use super::change_file::{check_is_admin, lacks_signatures};
+use super::change_file::{NUMBER_TAKEN, check_is_admin, lacks_signatures};
 use super::epochs::confirm;
 use super::how::How;
 use super::retention_file::SignedRetention;
@@ -112,7 +112,12 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedRetention) -
     let setting = signed.change.setting;
     print_notice!("you sign retention = {}", setting_in_words(setting));
     match present_state(connection) {
-        Ok(now) => explain(connection, now, setting)?,
+        Ok(now) => {
+            explain(connection, now, setting)?;
+            if signed.change.number <= now.changes {
+                print_notice!("WARNING: {NUMBER_TAKEN}");
+            }
+        }
         // The key of an admin may be on a machine without a network.
         Err(error) if Status::of(&error) == Some(Status::Busy) => print_notice!(
             "the cluster does not answer, so it is unknown what this deletes: {}",

@@ -40,7 +40,7 @@ pub enum ConsumerError {
     TooOften,
     /// The client lacks the right.
     #[error(
-        "this client is revoked, may not read the order, or would have to be an admin of the consumer's member"
+        "the cluster refuses this client: admins have revoked or replaced its keys, it may not read the order, or the consumer is not its own"
     )]
     Forbidden,
     /// The cluster has an earlier protocol version.
