@@ -80,7 +80,7 @@ ADDED_SCHEMA = """
         caller text, number integer, digest text, reply text, primary key (caller, number, digest)
     );
     create table if not exists replica_clients (
-        caller text, client text, number integer, digest text, denial text, has_succeeded integer,
+        caller text, client text, number integer, digest text, denial text, is_first integer,
         primary key (caller, client)
     );
 """
@@ -451,8 +451,8 @@ class State:
             row = caller, number, digest, self.apply_command(command, context)
             own("replace into replica_calls values (?, ?, ?, ?)", row)
             return
-        query = "select number, has_succeeded from replica_clients where caller = ? and client = ?"
-        last, has_succeeded = own(query, [caller, client]).fetchone() or (None, False)
+        query = "select number, is_first from replica_clients where caller = ? and client = ?"
+        last, is_first = own(query, [caller, client]).fetchone() or (None, False)
         if last is not None and last >= number:
             return
 
@@ -462,8 +462,8 @@ class State:
         elif (reply := remembered(self.db, caller, number, digest)) is None:
             reply = self.apply_command(copy.deepcopy(command), context)
             if is_result(reply):
-                has_succeeded = True
-            elif not speaks and self.others_may(caller, command, context):
+                is_first = is_first or self.first_client(caller) is None
+            elif not speaks and self.first_client_may(caller, command, context):
                 denial = reply
             if not denial and not speaks:
                 row = caller, number, digest, reply
@@ -474,7 +474,7 @@ class State:
             for table in "replica_replies", "replica_clients":
                 own(f"delete from {table} where caller = ? and number < ?", [caller, number])
         else:
-            values = caller, client, number, digest, denial, has_succeeded
+            values = caller, client, number, digest, denial, is_first
             own("replace into replica_clients values (?, ?, ?, ?, ?, ?)", values)
 
     def speaks_for(self, caller: str, context: Context) -> bool | None:
@@ -490,19 +490,23 @@ class State:
 
         return self.attempt(answer, keeps=lambda _: False, otherwise=False)
 
-    def others_may(self, caller: str, command: Any, context: Context) -> bool:
-        """Whether another client that has served the caller would succeed with this refused command.
+    def first_client(self, caller: str) -> str | None:
+        """The client that first brought a successful call of this caller."""
+        query = "select client from replica_clients where caller = ? and is_first"
+        row = self.db.own(query, [caller]).fetchone()
+        return row[0] if row else None
+
+    def first_client_may(self, caller: str, command: Any, context: Context) -> bool:
+        """Whether this refused command would succeed if the caller's first client brought it.
 
         Then the refusal is about the client that brought it, and must not answer for the caller.
+        Later clients do not count, or a stranger could keep each refused call open, and then run it.
         """
-        query = "select client from replica_clients where caller = ? and has_succeeded order by 1"
-        for (client,) in self.db.own(query, [caller]).fetchall():
-            theirs = Context(client, context.time_ns)
-            if theirs != context and is_result(
-                self.apply_command(copy.deepcopy(command), theirs, is_trial=True)
-            ):
-                return True
-        return False
+        first = self.first_client(caller)
+        if first is None or first == context.client:
+            return False
+        theirs = Context(first, context.time_ns)
+        return is_result(self.apply_command(copy.deepcopy(command), theirs, is_trial=True))
 
     def apply_command(self, command: Any, context: Context, is_trial: bool = False) -> str:
         failed = to_json({"refused": FAILED})

@@ -76,6 +76,17 @@ class Calls(InOneOrder):
         self.call(a, 1, PAY)
         self.assertEqual([self.call(x, 1, OTHER), self.call(x, 2, PAY), self.call(a, 2, PAY)], [balance(1), 403, balance(10)])
 
+    def test_a_stranger_who_has_succeeded_once_keeps_no_refused_call_open(self):
+        def apply(db, command, context):
+            return business.apply(db, OTHER if context.client == "x" else command, context)
+
+        a, b, x = self.three(apply=apply)
+        self.call(a, 1, PAY)
+        self.assertEqual(self.call(x, 1, OTHER), balance(1))
+        for number, first in (2, a), (3, b):
+            self.assertEqual([self.call(one, number, SPEND) for one in (first, x)], [OVERDRAWN] * 2)
+        self.assertEqual(self.accounts(a), {"ann": 5, "eve": 1})
+
     def test_a_refusal_that_ends_the_transaction_is_tried_for_others_too(self):
         def apply(db, command, context):
             result = business.apply(db, command, context)
