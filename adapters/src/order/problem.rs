@@ -139,12 +139,14 @@ impl From<AppendError> for Problem {
             AppendError::Pool(
                 PoolError::Unknown | PoolError::Call(CallError::ReplyGone { .. }),
             ) => StatusCode::GATEWAY_TIMEOUT,
-            AppendError::Pool(
-                PoolError::Call(CallError::Rejected(_))
-                | PoolError::Session(SessionError::Open(OpenError::Rejected(
-                    Rejection::SessionLapsed,
-                ))),
-            ) => {
+            // The learners may refuse an Open before f+1 nodes have told the client of its revocation.
+            AppendError::Pool(PoolError::Session(SessionError::Open(OpenError::Rejected(
+                Rejection::SessionLapsed,
+            )))) => {
+                let why = "the cluster has refused this client a session; admins may have revoked or replaced its keys";
+                return Problem(StatusCode::FORBIDDEN, why.to_owned());
+            }
+            AppendError::Pool(PoolError::Call(CallError::Rejected(_))) => {
                 let why = "the cluster has refused this client's operation; the client may be read-only or revoked, or its quota was full";
                 return Problem(StatusCode::FORBIDDEN, why.to_owned());
             }

@@ -66,6 +66,11 @@ class Failure(NamedTuple):
     text: str
     sent: float = math.inf
 
+    @property
+    def names_revocation(self) -> bool:
+        """docs/answers.md, "A revoked client"."""
+        return self.reason == "revoked" or (self.status == 403 and "revoked or replaced" in self.text)
+
 
 class Sighting(NamedTuple):
     """An operation in a stream. `stream_crc` covers all bytes of the stream up to its end."""

@@ -164,8 +164,7 @@ def _is_caused_by_operators(history: History, failure: Failure) -> bool:
         return False
     is_expelled = _is_expelled(history, failure.organisation, failure.at)
     met = _interruptions(history, failure.organisation, failure.sent, failure.at)
-    if failure.reason == "revoked" or (failure.status == 403 and "revoked or replaced" in failure.text):
-        # docs/answers.md, "A revoked client".
+    if failure.names_revocation:
         return failure.status in (403, 504) and (is_expelled or any(one.replaces_keys for one in met))
     return failure.status in OF_AN_INTERRUPTION and (is_expelled or bool(met))
 

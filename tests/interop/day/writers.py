@@ -123,7 +123,7 @@ class Caller:
         if self.organisation in self.ledger.dismissed:
             return False
         return failure.status in RETRIED or any(
-            failure.reason == "revoked" and one.organisation == self.organisation and failure.sent <= one.ended
+            failure.names_revocation and one.organisation == self.organisation and failure.sent <= one.ended
             for one in self.ledger.history.interruptions
         )
 
