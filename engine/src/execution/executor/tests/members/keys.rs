@@ -1,5 +1,7 @@
 //! A client gets new keys, and the old ones can do nothing.
 
+use std::collections::BTreeSet;
+
 use super::super::quotas::scene::{Learner, OPERATION, OTHER, WRITER, client_id, lapsed};
 use super::super::*;
 use super::scene::{ACME, BOLT, DONE, refused};
@@ -78,6 +80,7 @@ fn late_bundles_of_replaced_keys_run_in_no_session() {
                 RequestKind::Part,
                 RequestKind::Operation,
                 RequestKind::Admin,
+                RequestKind::Close,
             ] {
                 let late = learner.marked(
                     keys,
@@ -96,6 +99,9 @@ fn late_bundles_of_replaced_keys_run_in_no_session() {
     learner
         .order(&[own])
         .expect("the thief has not even closed it");
+    let usage = learner.executor.stream().usage();
+    let charged = BTreeSet::from_iter(usage.usages_after(ClientId([0; 16])).map(|it| it.client));
+    assert_eq!(charged, [ACME, WRITER].map(|it| client_id(it).0).into());
 }
 
 #[test]
