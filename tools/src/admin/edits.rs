@@ -152,7 +152,8 @@ pub fn submit(
             }
             match holds(connection, client, session, edits).await? {
                 true => Ok(show_done(edits)),
-                false => order(connection, client, session, signed).await,
+                // It may have been undone since, so repeating it would be bad advice.
+                false => bail!(refused(NUMBER_TAKEN)),
             }
         });
     }
