@@ -1,14 +1,16 @@
 //! Members form a cluster, rotate keys, join and leave. `docs/security.md` lists what one of them can do alone.
 
+use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::order_http::{gateway_of, request};
 use crate::producer_command::{RESUME, append, numbers};
-use crate::support::{Ended, Testnet, base_port, run, twostep};
+use crate::support::{Ended, PATIENCE, Testnet, base_port, end_of, run, twostep};
 
 const FOUNDERS: [&str; 4] = ["acme", "bolt", "cora", "dune"];
 const REVOKED: &str = "revoked or replaced";
@@ -285,8 +287,17 @@ fn one_admin_alone_changes_nothing_of_the_others() {
         ));
     }
     all.change("set retention=8d");
-    all.change(&format!("clients release {victim} --consumer billing"));
+    let release = format!("cluster clients release {victim} --yes --out release.toml");
+    all.line(&format!("{release} --cluster admin-0"));
+    for admin in 1..3 {
+        all.line(&format!(
+            "cluster sign release.toml --cluster admin-{admin}"
+        ));
+    }
+    let submit = "cluster submit release.toml --cluster admin-0";
+    all.line(submit);
     assert!(all.lines("consumers").is_empty());
+    all.run(submit).refused("`twostep cluster history` tells");
     for file in ["revoke.toml", "retention.toml"] {
         let read = all.run(&format!("cluster sign {file} --cluster admin-1"));
         has_all(&read.ok().stderr, &["another one has taken its number"]);
@@ -423,7 +434,7 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
 
 #[test]
 fn a_node_logs_the_changes_that_it_missed_and_also_without_a_disk() {
-    for durability in ["sync", "none"] {
+    for durability in ["sync", "memory"] {
         let mut net = Testnet::running(4, &format!("--durability {durability}"));
         let admin = net.dir.path().join("admin-0");
         let name = |member| {
@@ -439,4 +450,25 @@ fn a_node_logs_the_changes_that_it_missed_and_also_without_a_disk() {
             net.wait_log(3, "bolt is a member");
         }
     }
+}
+
+#[test]
+fn an_admission_whose_epoch_is_planned_already_still_names_the_member() {
+    let mut net = Testnet::running(4, "");
+    let (node, offer) = net.newcomer();
+    net.signal(node, Signal::STOP);
+    let admin = net.dir.path().join("admin-0");
+    let command = |words: &str| twostep(&format!("cluster {words} --cluster {}", admin.display()));
+    run(command(&format!("add {offer} --yes --timeout 3s"))).refused("has not begun");
+
+    let words = format!("members add eden --node {offer} --yes --timeout 30s");
+    let mut admission = command(&words).spawn().unwrap();
+    let mut said = BufReader::new(admission.stderr.take().unwrap()).lines();
+    assert!(said.any(|line| line.unwrap().contains("ordered already")));
+    net.signal(node, Signal::CONT);
+    end_of(admission, PATIENCE).ok();
+    has_all(
+        &run(command("show")).ok().stdout,
+        &["member eden has 1 of the nodes"],
+    );
 }

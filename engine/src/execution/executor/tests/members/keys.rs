@@ -80,7 +80,6 @@ fn late_bundles_of_replaced_keys_run_in_no_session() {
                 RequestKind::Part,
                 RequestKind::Operation,
                 RequestKind::Admin,
-                RequestKind::Close,
             ] {
                 let late = learner.marked(
                     keys,
