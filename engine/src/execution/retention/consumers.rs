@@ -114,12 +114,13 @@ impl Consumers {
     pub fn drop_lone_findings(&mut self, name: &str) {
         let mut replicas = Vec::from_iter(self.all.range_mut(named(name)).map(|(_, one)| one));
         replicas.sort_by_key(|one| one.compared_at);
-        // Each other replica has a peer that was compared at its place, or later.
-        if let Some(latest) = replicas.pop()
+        while let Some(latest) = replicas.pop()
             && replicas.last().and_then(|it| it.compared_at) < latest.compared_at
             && latest.is_diverged
         {
-            Arc::make_mut(latest).is_diverged = false;
+            let cleared = Arc::make_mut(latest);
+            cleared.is_diverged = false;
+            cleared.compared_at = None;
         }
     }
 

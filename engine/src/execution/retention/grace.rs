@@ -43,8 +43,15 @@ impl Graces {
         self.all.iter().map(|((id, _), grace)| (id, grace))
     }
 
+    /// Whether one more place of this client would merge with no other.
+    pub(super) fn has_room(&self, client: [u8; 16], expired: u64) -> bool {
+        let own = self.keys_of(client);
+        own.first().is_none_or(|oldest| oldest.1.decree < expired)
+            || own.len() < NAMES_MAX && self.all.len() < ALL_NAMES_MAX
+    }
+
     /// A client with too many loses one before the `expired` decree. Otherwise its newest place merges
-    /// into the one before, which holds the same decrees and more. No client loses one to another.
+    /// into the one before. No client loses one to another.
     pub(super) fn begin(&mut self, id: ConsumerId, place: Place, now: Timestamp, expired: u64) {
         let client = id.client;
         let until = (now + GRACE_PERIOD).0;

@@ -92,7 +92,12 @@ impl RetentionTable {
                     client: owner.0,
                 };
                 let right = Right::of(client, is_admin, owner, epoch, members);
+                let expired = self.head.marks.expired.decree;
                 let existed = match (&request, right) {
+                    // A merged place is overrun sooner, so it would not keep the whole backlog.
+                    (_, Right::Undoable) if !self.graces.has_room(id.client, expired) => {
+                        return RetentionAnswer::Refused(RetentionRefusal::Forbidden);
+                    }
                     (RetentionRequest::Delete(_), Right::Undoable | Right::Whole) => {
                         let has_grace = !members.is_empty() || right == Right::Undoable;
                         self.delete(&id, has_grace.then_some(context.time))

@@ -202,3 +202,34 @@ fn a_finding_outlasts_a_deletion_while_a_compared_peer_remains() {
     learner.ask(WRITER, &RetentionRequest::Delete(billing()));
     assert_eq!(diverged(&learner), 2);
 }
+
+#[test]
+fn an_admin_alone_deletes_no_consumer_whose_backlog_has_no_room_for_a_grace_period() {
+    let mut learner = Learner::new();
+    let answers = (1..=257).map(|decree| {
+        learner.commit(WRITER, "billing", decree);
+        learner.ask(BOLT, &RetentionRequest::Delete(billing()))
+    });
+    let answers = Vec::from_iter(answers);
+    assert_eq!(answers[255..], [DELETED, FORBIDDEN]);
+    assert_eq!(
+        learner.ask(WRITER, &RetentionRequest::Delete(billing())),
+        DELETED
+    );
+}
+
+#[test]
+fn a_liar_with_a_second_client_leaves_no_finding_against_the_other() {
+    let mut learner = Learner::with_members();
+    for (seed, decree, digest) in [
+        (OTHER, 1, "right"),
+        (WRITER, 1, "a"),
+        (WRITER, 2, "a"),
+        (ACME, 2, "b"),
+    ] {
+        learner.report(seed, "billing", decree, Some(digest));
+    }
+    assert_eq!(diverged(&learner), 3);
+    learner.ask(WRITER, &RetentionRequest::Delete(billing()));
+    assert_eq!(diverged(&learner), 0);
+}

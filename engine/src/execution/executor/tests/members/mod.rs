@@ -337,7 +337,7 @@ fn small_replies_list_all_members_in_pages() {
         let ClusterAnswer::Members(page) = answer else {
             panic!("{answer:?}");
         };
-        assert!(!page.is_empty());
+        assert!((1..=1024 / 64).contains(&page.len()), "{}", page.len());
         listed.extend(page.into_iter().map(|(name, _)| name));
     }
     assert_eq!(listed, names);
