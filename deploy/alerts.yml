@@ -168,18 +168,20 @@ groups:
         expr: >-
           quantile by (job, consumer) (0.5, twostep_consumer_lag_seconds) > 300
           and quantile by (job, consumer) (0.5, delta(twostep_consumer_lag_seconds[10m])) > 60
+          and count by (job, consumer) (twostep_consumer_lag_seconds)
+          > on (job) group_left () count by (job) (twostep_consumers) / 2
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Consumer {{ $labels.consumer }} lags by {{ $value | humanizeDuration }}, and its lag grows."
           runbook: docs/runbook.md#consumer-behind
       - alert: TwostepConsumerBehind
-        # The median, because a node may lag or lie. Each consumer has its own alert, so that one
-        # member's lasting trouble hides no other's. The last line serves nodes before release 0.5.0.
+        # Most nodes must say so, because one may lag or lie. Each consumer has its own alert, so that
+        # one member's lasting trouble hides no other's. The last line serves nodes before release 0.5.0.
         expr: >-
-          quantile by (job, consumer) (0.5, twostep_consumer_overrun) > 0
-          or quantile by (job, consumer) (0.5, twostep_consumer_held_bytes)
-          >= on (job) group_left () quantile by (job) (0.5, clamp_min(floor(twostep_consumer_hold_bytes / 2), 1))
+          count by (job, consumer) (twostep_consumer_overrun > 0 or twostep_consumer_held_bytes
+          >= on (job, instance) group_left () max by (job, instance) (clamp_min(floor(twostep_consumer_hold_bytes / 2), 1)))
+          > on (job) group_left () count by (job) (twostep_consumers) / 2
           or on (job) quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
         labels: {severity: warning}
         annotations:
@@ -193,7 +195,8 @@ groups:
           runbook: docs/runbook.md#client-near-quota
       - alert: TwostepConsumerDiverged
         expr: >-
-          quantile by (job, consumer) (0.5, twostep_consumer_diverged) > 0
+          count by (job, consumer) (twostep_consumer_diverged > 0)
+          > on (job) group_left () count by (job) (twostep_consumers) / 2
           or on (job) quantile by (job) (0.5, twostep_consumers_diverged) > 0
         for: 1m
         labels: {severity: warning}

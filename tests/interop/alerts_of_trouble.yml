@@ -38,6 +38,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'twostep_orders{job="twostep", instance="0"}', values: 1x30}
+      - {series: 'twostep_consumers{job="twostep", instance="0"}', values: 2x30}
       - {series: 'twostep_consumer_lag_seconds{job="twostep", instance="0", consumer="dead"}', values: 0+60x30}
       - {series: 'twostep_consumer_lag_seconds{job="twostep", instance="0", consumer="returning"}', values: 4000-60x30}
       - {series: 'twostep_leader{job="twostep", instance="0"}', values: 0x15 1 2 3 0 1 2 3 0 1 2 3 0 1 2 3}
@@ -52,6 +53,13 @@ tests:
           - {labels: '{alertname="TwostepGatewayDown"}', value: 1}
   - interval: 1m
     input_series:
+      - {series: 'twostep_consumers{job="with a liar", instance="0"}', values: 0x30}
+      - {series: 'twostep_consumers{job="with a liar", instance="1"}', values: 0x30}
+      - {series: 'twostep_consumers{job="with a liar", instance="2"}', values: 1x30}
+      - {series: 'twostep_consumer_overrun{job="with a liar", instance="2", consumer="invented"}', values: 1x30}
+      - {series: 'twostep_consumer_diverged{job="with a liar", instance="2", consumer="invented"}', values: 1x30}
+      - {series: 'twostep_consumer_lag_seconds{job="with a liar", instance="2", consumer="invented"}', values: 0+60x30}
+      - {series: 'twostep_consumers{job="new", instance="0"}', values: 4x30}
       - {series: 'twostep_consumer_hold_bytes{job="new", instance="0"}', values: 1000x30}
       - {series: 'twostep_consumers_at_risk{job="new", instance="0"}', values: 0x20 1x10}
       - {series: 'twostep_consumers_overrun{job="new", instance="0"}', values: 1x30}
