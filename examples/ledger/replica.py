@@ -461,9 +461,8 @@ class State:
             denial = to_json({"refused": f"client {client} does not speak for this caller"})
         elif (reply := remembered(self.db, caller, number, digest)) is None:
             reply = self.apply_command(copy.deepcopy(command), context)
-            if is_result(reply):
-                is_first = is_first or self.first_client(caller) is None
-            elif not speaks and self.first_client_may(caller, command, context):
+            is_first = is_first or self.first_client(caller) is None
+            if not (is_result(reply) or speaks) and self.first_client_may(caller, command, context):
                 denial = reply
             if not denial and not speaks:
                 row = caller, number, digest, reply
@@ -491,7 +490,7 @@ class State:
         return self.attempt(answer, keeps=lambda _: False, otherwise=False)
 
     def first_client(self, caller: str) -> str | None:
-        """The client that first brought a successful call of this caller."""
+        """The client that brought the first call of this caller, whatever its result."""
         query = "select client from replica_clients where caller = ? and is_first"
         row = self.db.own(query, [caller]).fetchone()
         return row[0] if row else None

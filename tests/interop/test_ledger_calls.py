@@ -81,8 +81,9 @@ class Calls(InOneOrder):
             return business.apply(db, OTHER if context.client == "x" else command, context)
 
         a, b, x = self.three(apply=apply)
-        self.call(a, 1, PAY)
+        self.assertIn("refused", self.call(a, 1, SPEND))
         self.assertEqual(self.call(x, 1, OTHER), balance(1))
+        self.call(a, 1, PAY, "payroll")
         for number, first in (2, a), (3, b):
             self.assertEqual([self.call(one, number, SPEND) for one in (first, x)], [OVERDRAWN] * 2)
         self.assertEqual(self.accounts(a), {"ann": 5, "eve": 1})
