@@ -152,6 +152,7 @@ async fn delete(
         false => pool.delete_consumer(name, owner).await,
     };
     if let (Err(ConsumerError::Forbidden), Some(owner)) = (&deleted, owner)
+        && (at_once || has_members)
         && let Ok(names) = Names::read(pool).await
     {
         let why = format!(

@@ -16,7 +16,7 @@ use twostep_engine::message::admin::{Change, ChangeRefused, NumberedChange, Sign
 use twostep_engine::node::ClientFolder;
 use twostep_engine::types::Timestamp;
 
-pub const NUMBER_TAKEN: &str = "this change is done, or another one has taken its number; `twostep cluster history` tells which. Finish each change before you make the next";
+pub const NUMBER_TAKEN: &str = "this change is done, or another one has taken its number; from protocol version 5 on, `twostep cluster history` tells which. Finish each change before you make the next";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

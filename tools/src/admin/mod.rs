@@ -244,7 +244,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                     let folder = connection.folder()?;
                     change_file::check_is_admin(&folder)?;
                     // Earlier releases sign such a file, so it is no error.
-                    if read(change, &folder)?.numbered.number <= edits::changes(connection)? {
+                    let number = read(change, &folder)?.numbered.number;
+                    if edits::changes(connection).is_ok_and(|made| number <= made) {
                         print_notice!("WARNING: {}", change_file::NUMBER_TAKEN);
                     }
                     ownership
