@@ -98,7 +98,9 @@ class Events:
         last = self._ledger.newest.decree
         await self._cluster.stop_node(node, signal.SIGKILL)
         successor = await self._cluster.start_successor(node)
-        await self._stage.admins.change(f"replace {node} {successor}", f"node {node} leaves", f"node {node} joins")
+        [owner] = (name for name, member in self._cluster.members.items() if member.node == node)
+        clauses = (f"node {node} ({owner}) {verb}" for verb in ("leaves", "joins"))
+        await self._stage.admins.change(f"replace {node} {successor}", *clauses)
         self._stage.history.outages.append(Outage(node, stopped, time.monotonic()))
         await self._lags.of_new_learner(node, last)
         await self._stage.admins.look_at_the_cluster()
