@@ -324,6 +324,13 @@ class Judge(unittest.TestCase):
             self.history.leader_changes.append(Incident(BEGINS[kind] + 1, ""))
             self.breaks()
 
+    def test_a_restore_may_change_the_leader_only_while_its_nodes_start(self):
+        began = BEGINS[Kind.RESTORE]
+        for after, rules in (2, []), (5, []), (6, ["the_leader_stays"]):
+            self.history.standstills.append(Standstill(began, began + 2))
+            self.history.leader_changes.append(Incident(began + after, ""))
+            self.breaks(*rules)
+
     def test_no_false_alert(self):
         alert = Alert(75, "TwostepNodeDown", 1, "")
         outage = Outage(1, 10, 80)

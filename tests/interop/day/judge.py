@@ -19,6 +19,8 @@ from .history import (
 
 # These stop a node or begin an epoch, so they change the leader by design.
 MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.UPGRADE, Kind.ADMISSION, Kind.EXPULSION}
+# docs/backups.md: so may the start of a restored cluster. Its nodes are ready before their first checkpoint.
+FIRST_CHECKPOINT_S = 3
 # docs/answers.md: a broken connection, a gateway that stops or lacks the cluster, and a call without an answer.
 OF_AN_INTERRUPTION = {0, 503, 504}
 # These alerts are true once a node has been down for a minute, less one scrape and one evaluation.
@@ -220,7 +222,8 @@ def the_cluster_knows_who_owns_what(history: History) -> Iterator[str]:
 
 def the_leader_stays(history: History) -> Iterator[str]:
     for change in history.leader_changes:
-        if event_at(history, change.at) not in MAY_CHANGE_THE_LEADER:
+        is_starting = any(one.began <= change.at <= one.ended + FIRST_CHECKPOINT_S for one in history.standstills)
+        if not is_starting and event_at(history, change.at) not in MAY_CHANGE_THE_LEADER:
             yield f"{when(history, change.at)}: {change.text}"
 
 
