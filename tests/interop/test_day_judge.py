@@ -428,6 +428,14 @@ class Evidence(unittest.TestCase):
         with self.assertRaisesRegex(CutOff, "503"):
             self.findings(self.LINES[0] + b'{"error":"busy","status":503}\n')
 
+    def test_a_replica_commits_a_cursor_from_before_a_restore_as_it_got_it(self):
+        replica = Replica("acme", "ledger", Endpoint("", 0), "0000000a-1.0")
+        for decree in range(2, 103):
+            cursor = f"0000000{'a' if decree < 102 else 'b'}-{decree}.0"
+            line = {"cursor": cursor, "decree": decree, "index": 0, "client": "a1", "time_ns": 1, "operation_base64": ""}
+            replica._take(json.dumps(line, separators=(",", ":")).encode() + b"\n")
+        self.assertEqual(replica._commit()["cursor"], "0000000a-101.0")
+
     def test_batches_are_repeatable_json_events_of_all_sizes(self):
         payloads = Payloads(7)
         events = [event for k in range(100) for event in payloads.batch(f"acme/import/{k}")]

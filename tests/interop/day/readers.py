@@ -155,19 +155,26 @@ class Parser(Consumer):
                 Sighting(place, sys.intern(fields["client"]), content, fields["time_ns"], self._crc)
             )
             self.cursor = fields["cursor"]
+            self._on_operation()
+
+    def _on_operation(self) -> None:
+        """The cursor and the checksum now cover one more operation."""
 
 
 class Replica(Parser):
     """Reports a digest at the same operations as its peers, as docs/consumers.md says."""
 
+    def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str) -> None:
+        super().__init__(organisation, name, gateway, cursor)
+        self._report = {"cursor": cursor}
+
+    def _on_operation(self) -> None:
+        # It keeps the cursor's own text, because those before a restore name the old cluster.
+        if len(self.reading.sightings) % OPERATIONS_PER_DIGEST == 0:
+            self._report = {"cursor": self.cursor, "digest": f"{self._crc:08x}"}
+
     def _commit(self) -> dict[str, str]:
-        sightings = self.reading.sightings
-        count = len(sightings) - len(sightings) % OPERATIONS_PER_DIGEST
-        cluster = self.cursor.rpartition("-")[0]
-        if not count:
-            return {"cursor": f"{cluster}-{self.reading.start.decree}.{self.reading.start.position}"}
-        last = sightings[count - 1]
-        return {"cursor": f"{cluster}-{last.place.decree}.{last.place.position}", "digest": f"{last.stream_crc:08x}"}
+        return self._report
 
 
 class SlowConsumer(Parser):
