@@ -431,6 +431,7 @@ pub mod order {
 pub mod streams {
     pub use crate::client::streams::ends::EndDecrees;
     pub use crate::client::streams::excerpt::Excerpt;
+    pub use crate::client::streams::offsets::{offset_after, parse_offset};
     pub use crate::client::streams::start::{check_kept, is_at_end, reached_decree, resume};
     pub use crate::client::streams::time_search::decree_before;
     pub use crate::execution::entries::Entry;
@@ -457,6 +458,31 @@ pub mod consumers {
             order_bytes: profile.order_bytes,
             order_age_s: profile.order_age_s,
         })
+    }
+}
+
+/// Records, offsets and compression, for the gateway, the tools and the simulator.
+pub mod records {
+    pub use crate::client::backlog::Queued;
+    pub use crate::client::records::content::Content;
+    pub use crate::client::records::draft::{Draft, encode_content};
+    pub use crate::client::records::json::{RecordLine, write_attribute_fields};
+    pub use crate::execution::append_batch::{encode_single, requests_of};
+    pub use crate::execution::entries::Unpacked;
+    pub use crate::execution::founding::Founding;
+    pub use crate::execution::offsets::{OffsetAfter, Scale};
+    pub use crate::execution::records::annex::{Annex, MARK_BYTES_MAX};
+    pub use crate::execution::records::answer::{Details, Flaw, Opening};
+    pub use crate::execution::records::attributes::Attributes;
+    pub use crate::execution::records::compression::EXPANSION_MAX;
+    pub use crate::execution::records::{PLAIN_RECORDS_MAX, RECORDS_MAX};
+
+    /// The offset of the first operation of a decree that a learner still has in memory. None before
+    /// protocol version 5.
+    pub fn first_offset(recent: &crate::execution::recent::Recent, decree: u64) -> Option<u64> {
+        let (_, link) = recent.get(decree)?;
+        let has_offset = decree >= recent.offsets.scale.as_ref()?.since;
+        link.filter(|_| has_offset).map(|link| link.first_offset())
     }
 }
 

@@ -158,9 +158,10 @@ pub use twostep_protocol::{
 pub use self::client::{
     Answer, AppendError, Appended, AppendedBatch, BadCursor, BatchError, CallError, CallRefused,
     Client, ClientOptions, ClientSetup, ClientTuning, Committed, ConnectError, ConsumerError,
-    ConsumerPosition, Cursor, Delivery, FollowError, Follower, Freshness, OpenError, OrderEnds,
-    OrderedDecree, OrderedOperation, PoolError, Producer, ProducerError, ReadError, Rejection,
-    SavedState, Session, SessionError, SessionPool, StreamStart, Transaction,
+    ConsumerPosition, Cursor, Delivery, FollowError, Follower, Freshness, OffsetError, OpenError,
+    OrderEnds, OrderedDecree, OrderedOperation, OrderedRecord, PoolError, Producer, ProducerError,
+    ReadError, Record, Rejection, SavedState, Session, SessionError, SessionPool, StreamStart,
+    Transaction,
 };
 #[doc(inline)]
 pub use self::execution::{

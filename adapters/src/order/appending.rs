@@ -15,9 +15,10 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::quotas::append_or_quota;
-use twostep_engine::{AppendError, BatchError, Cursor};
+use twostep_engine::__private::records::RECORDS_MAX;
+use twostep_engine::{AppendError, BatchError, Cursor, Record};
 
-use super::batch_lines::operations;
+use super::batch_lines::records;
 use super::failure::Failure;
 use super::problem::{IDEMPOTENCY_KEY, Problem, check_plain_body};
 use super::shared::Order;
@@ -34,16 +35,19 @@ pub(super) struct Place {
     pub decree: u64,
     pub index: u32,
     pub cursor: String,
+    /// Text, because an offset can exceed 2^53.
+    pub offset: Option<String>,
     pub reply_base64: Option<String>,
     pub repeat: bool,
 }
 
 impl Place {
-    pub fn new(cursor: Cursor, reply: Option<Vec<u8>>) -> Place {
+    pub fn new(cursor: Cursor, offset: Option<u64>, reply: Option<Vec<u8>>) -> Place {
         Place {
             decree: cursor.decree.0,
             index: cursor.index,
             cursor: cursor.to_string(),
+            offset: offset.map(|offset| offset.to_string()),
             reply_base64: reply.map(|reply| BASE64_STANDARD.encode(reply)),
             repeat: false,
         }
@@ -55,7 +59,25 @@ pub(super) struct Places {
     pub count: usize,
     pub first: String,
     pub last: String,
+    pub first_offset: Option<String>,
+    pub last_offset: Option<String>,
     pub repeat: bool,
+}
+
+impl Places {
+    pub fn new(first: Cursor, offset: Option<u64>, count: usize, repeat: bool) -> Places {
+        let others = u32::try_from(count - 1).expect("they fit a request");
+        let mut last = first;
+        last.index += others;
+        Places {
+            count,
+            first: first.to_string(),
+            last: last.to_string(),
+            first_offset: offset.map(|first| first.to_string()),
+            last_offset: offset.map(|first| (first + u64::from(others)).to_string()),
+            repeat,
+        }
+    }
 }
 
 pub(super) async fn append(State(order): State<Arc<Order>>, request: Request) -> Response {
@@ -107,36 +129,34 @@ async fn append_body(
     );
     let _passed_on = exchange.map(pass).transpose()?;
     let appended = append_or_quota(&order.sessions, &operation, key).await;
-    let appended = appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
+    let (appended, offset) =
+        appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
     count(order, began, usize::from(!appended.is_repeat));
     Ok(Place {
         repeat: appended.is_repeat,
-        ..Place::new(appended.cursor, appended.reply)
+        ..Place::new(appended.cursor, offset, appended.reply)
     })
 }
 
 async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Failure> {
     let (key, bytes_max) = (key(&head.headers)?, order.sessions.batch_bytes_max());
-    let operations = read_batch(body, bytes_max).await?;
+    let records = read_batch(body, bytes_max).await?;
     let began = Instant::now();
     let _passed_on = pass_on(head)?;
-    let appended = order.sessions.append_batch(&operations, key).await;
+    let appended = order.sessions.append_records(&records, key).await;
     let appended = appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
     count(
         order,
         began,
-        if appended.is_repeat {
-            0
-        } else {
-            operations.len()
-        },
+        if appended.is_repeat { 0 } else { records.len() },
     );
-    Ok(Json(Places {
-        count: operations.len(),
-        first: appended.first.to_string(),
-        last: appended.last.to_string(),
-        repeat: appended.is_repeat,
-    }))
+    let places = Places::new(
+        appended.first,
+        appended.offset,
+        records.len(),
+        appended.is_repeat,
+    );
+    Ok(Json(places))
 }
 
 /// None if a program serves these routes with a server of its own.
@@ -159,9 +179,11 @@ pub(super) fn count(order: &Order, began: Instant, operations: usize) {
 }
 
 /// The caller still has to compare the operations with `bytes_max`.
-pub(super) async fn read_batch(body: Body, bytes_max: usize) -> Result<Vec<Vec<u8>>, Problem> {
-    let lines = read(body, 2 * bytes_max + LINE_BYTES * BatchHead::MEMBERS_MAX).await?;
-    operations(&lines.ok_or(BatchError::TooLarge(bytes_max))?)
+pub(super) async fn read_batch(body: Body, bytes_max: usize) -> Result<Vec<Record>, Problem> {
+    let lines_max =
+        (bytes_max / BatchHead::MEMBER_BYTES).clamp(BatchHead::MEMBERS_MAX, RECORDS_MAX);
+    let lines = read(body, 2 * bytes_max + LINE_BYTES * lines_max).await?;
+    records(&lines.ok_or(BatchError::TooLarge(bytes_max))?)
 }
 
 /// None if it is longer.

@@ -2,34 +2,19 @@
 //!
 //! The body tells which it is, because senders of lines use any `Content-Type`.
 
-use std::borrow::Cow;
-
-use base64::Engine;
-use base64::alphabet::STANDARD;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use twostep_engine::__private::records::RecordLine;
+use twostep_engine::Record;
 
 use super::problem::Problem;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
-
-/// Other fields are ignored, so a line of the stream is one, too.
-#[derive(Deserialize)]
-#[serde(expecting = "an object with `operation_base64`")]
-struct Line<'a> {
-    #[serde(borrow)]
-    operation_base64: Cow<'a, str>,
-}
 
 #[derive(Deserialize)]
 struct Document<'a> {
     #[serde(borrow)]
-    operations: Vec<Line<'a>>,
+    operations: Vec<RecordLine<'a>>,
 }
 
 /// The fields of the first object that tell a document from a line.
@@ -39,7 +24,7 @@ struct Shape {
     operation_base64: Option<IgnoredAny>,
 }
 
-pub(super) fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
+pub(super) fn records(body: &[u8]) -> Result<Vec<Record>, Problem> {
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
     let text = str::from_utf8(body).map_err(|why| {
         let before = body[..why.valid_up_to()]
@@ -48,7 +33,7 @@ pub(super) fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
         malformed(1 + before.count(), "this is no UTF-8")
     })?;
     if is_document(text) {
-        return operations_of_document(text).map_err(|why| {
+        return records_of_document(text).map_err(|why| {
             Problem::bad(format!(
                 r#"{why:.200}; expected {{"operations": [{{"operation_base64": "dGVh"}}]}}. Nothing was appended"#
             ))
@@ -57,7 +42,7 @@ pub(super) fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
     let lines = (1..).zip(text.lines().map(str::trim_ascii));
     let filled = lines.filter(|(_, line)| !line.is_empty());
     filled
-        .map(|(number, line)| operation(line).map_err(|why| malformed(number, &why)))
+        .map(|(number, line)| RecordLine::parse(line).map_err(|why| malformed(number, &why)))
         .collect()
 }
 
@@ -72,25 +57,15 @@ fn is_document(text: &str) -> bool {
     }
 }
 
-fn operations_of_document(text: &str) -> Result<Vec<Vec<u8>>, String> {
+fn records_of_document(text: &str) -> Result<Vec<Record>, String> {
     let document: Document<'_> = serde_json::from_str(text).map_err(|why| why.to_string())?;
-    let decoded = document.operations.iter().enumerate().map(|(at, one)| {
-        let decoded = BASE64.decode(&*one.operation_base64);
-        decoded.map_err(|_| format!("operations[{at}]: this is no Base64"))
-    });
-    decoded.collect()
-}
-
-fn operation(line: &str) -> Result<Vec<u8>, String> {
-    if !line.starts_with('{') {
-        return Err("this is no object of JSON".to_owned());
-    }
-    let line: Line<'_> = serde_json::from_str(line).map_err(|why| {
-        let why = why.to_string();
-        format!("{:.200}", why.replace(" at line 1 ", " at "))
-    })?;
-    let decoded = BASE64.decode(&*line.operation_base64);
-    decoded.map_err(|_| "this is no Base64".to_owned())
+    let lines = document.operations.into_iter().enumerate();
+    lines
+        .map(|(at, one)| {
+            one.into_record()
+                .map_err(|why| format!("operations[{at}]: {why}"))
+        })
+        .collect()
 }
 
 fn malformed(number: usize, why: &str) -> Problem {
@@ -102,6 +77,20 @@ fn malformed(number: usize, why: &str) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
+        Ok(Vec::from_iter(
+            records(body)?.iter().map(|one| one.operation().to_vec()),
+        ))
+    }
+
+    #[test]
+    fn a_line_has_a_key_headers_and_a_null_value() {
+        let line = r#"{"key_base64":"aw==","record_headers":[{"name":"a","value_base64":"MQ"},{"name":"a","value_base64":null}],"is_null":true,"operation_base64":"","headers":7}"#;
+        let mut expected = Record::null().with_key("k").with_header("a", "1");
+        expected.headers.push(("a".to_owned(), None));
+        assert_eq!(records(line.as_bytes()).ok().unwrap(), [expected]);
+    }
 
     #[test]
     fn lines_as_people_save_them_give_the_clean_result() {
@@ -145,6 +134,18 @@ mod tests {
                 "missing field `operation_base64`",
             ),
             (b"{\"operation_base64\":\"d!\"}", "no Base64"),
+            (
+                br#"{"operation_base64":"","key_base64":"!"}"#,
+                "`key_base64` is no",
+            ),
+            (
+                br#"{"operation_base64":"eA","is_null":true}"#,
+                "must be empty",
+            ),
+            (
+                br#"{"operation_base64":"","record_headers":[{"name":"a"}]}"#,
+                "missing field `value_base64`",
+            ),
             (b"{\"operation_base64\":\"dGVh\"}{}", "trailing characters"),
             (b"{\"operation_base64\":\"\xff\"}", "no UTF-8"),
         ] {

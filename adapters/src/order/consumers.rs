@@ -10,10 +10,12 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, put};
 use axum::{Json, Router};
+use futures_util::future::try_join;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout_at;
 use twostep_engine::__private::consumers::{ConsumerPages, consumer_json, release, rewind};
+use twostep_engine::__private::streams::{offset_after, parse_offset};
 use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
 
 use super::appending::{check_write, pass_on, read};
@@ -78,17 +80,28 @@ pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
 }
 
 async fn ends(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
-    check_no_parameters(&request.uri)?;
-    let read = order.ends.read(&order.sessions, &order.tail);
-    let deadline = order
-        .sessions
-        .deadline()
-        .max(Instant::now() + ENDS_WITHIN_MIN);
+    let has_details = request.uri.query() == Some("details=1");
+    if !has_details && request.uri.query() != Some("details=0") {
+        check_no_parameters(&request.uri)?;
+    }
+    let read = async {
+        let [oldest, newest] = order.ends.read(&order.sessions, &order.tail).await?;
+        let mut ends = json!({"oldest": oldest.to_string(), "newest": newest.to_string()});
+        if has_details {
+            let after = |cursor| offset_after(order.sessions.client(), cursor);
+            let (oldest, next) = try_join(after(oldest), after(newest)).await?;
+            ends["oldest_offset"] = oldest.map(|offset| offset.to_string()).into();
+            ends["next_offset"] = next.map(|offset| offset.to_string()).into();
+        }
+        Ok::<_, ConsumerError>(Json(ends))
+    };
+    Ok(in_time(&order, read).await??)
+}
+
+async fn in_time<T>(order: &Order, read: impl Future<Output = T>) -> Result<T, Problem> {
+    let deadline = (order.sessions.deadline()).max(Instant::now() + ENDS_WITHIN_MIN);
     let read = timeout_at(deadline.into(), read).await;
-    let [oldest, newest] = read.map_err(|_| Problem::cut_off())??;
-    Ok(Json(
-        json!({"oldest": oldest.to_string(), "newest": newest.to_string()}),
-    ))
+    read.map_err(|_| Problem::cut_off())
 }
 
 async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Listing, Failure> {
@@ -117,10 +130,15 @@ async fn commit(
     let body = read(body, BODY_BYTES_MAX).await?;
     let body = body.ok_or_else(|| expected(format!("the body exceeds {BODY_BYTES_MAX} bytes")))?;
     let Commit {
-        cursor,
+        mut cursor,
         digest,
         rewind: may_go_back,
     } = serde_json::from_slice(&body).map_err(|why| expected(why.to_string()))?;
+    if let Some(offset) = parse_offset(&cursor) {
+        let _turn = order.turn_for_large_read().await?;
+        let found = in_time(&order, order.sessions.client().cursor_before(offset)).await?;
+        cursor = found.map_err(Problem::from)?.to_string();
+    }
     let place = cursor
         .parse()
         .map_err(|why| Problem::bad(format!("cursor: {why}")))?;

@@ -83,11 +83,17 @@ impl From<ProducerError> for Failure {
                 Some("too_many_names"),
                 None,
             ),
-            ProducerError::BadName => (StatusCode::BAD_REQUEST, None, None),
-            ProducerError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None, None),
+            ProducerError::BadName | ProducerError::BadMark => {
+                (StatusCode::BAD_REQUEST, None, None)
+            }
+            ProducerError::TooLarge(_)
+            | ProducerError::OperationTooLarge(_)
+            | ProducerError::NeedsCompression => (StatusCode::PAYLOAD_TOO_LARGE, None, None),
             ProducerError::Forbidden => (StatusCode::FORBIDDEN, None, None),
             ProducerError::Quota => (StatusCode::FORBIDDEN, Some(QUOTA), None),
-            ProducerError::Unsupported => (StatusCode::NOT_IMPLEMENTED, None, None),
+            ProducerError::Unsupported | ProducerError::RecordsUnsupported => {
+                (StatusCode::NOT_IMPLEMENTED, None, None)
+            }
             ProducerError::Unavailable(error) => {
                 return Problem::from(AppendError::Pool(error)).into();
             }

@@ -8,8 +8,8 @@ use serde_json::json;
 use twostep_engine::__private::quotas::is_throttled;
 use twostep_engine::__private::{ENCODED_BODY, Revocation, encodes_body, told_hindrance};
 use twostep_engine::{
-    AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
-    SessionPool,
+    AppendError, BatchError, CallError, FollowError, OffsetError, OpenError, PoolError, Rejection,
+    SessionError, SessionPool,
 };
 
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -160,9 +160,11 @@ impl From<BatchError> for Problem {
     fn from(error: BatchError) -> Problem {
         let status = match error {
             BatchError::Append(error) => return error.into(),
-            BatchError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            BatchError::TooLarge(_)
+            | BatchError::OperationTooLarge(_)
+            | BatchError::NeedsCompression => StatusCode::PAYLOAD_TOO_LARGE,
             BatchError::Quota => StatusCode::FORBIDDEN,
-            BatchError::Unsupported => StatusCode::NOT_IMPLEMENTED,
+            BatchError::Unsupported | BatchError::RecordsUnsupported => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::BAD_REQUEST,
         };
         Problem(status, error.to_string())
@@ -177,6 +179,18 @@ impl From<FollowError> for Problem {
             FollowError::Withheld => StatusCode::FORBIDDEN,
             FollowError::Unsupported => StatusCode::NOT_IMPLEMENTED,
             FollowError::Read(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Problem(status, error.to_string())
+    }
+}
+
+impl From<OffsetError> for Problem {
+    fn from(error: OffsetError) -> Problem {
+        let status = match error {
+            OffsetError::Follow(error) => return error.into(),
+            OffsetError::Gone(_) => StatusCode::GONE,
+            OffsetError::Unsupported => StatusCode::NOT_IMPLEMENTED,
+            _ => StatusCode::CONFLICT,
         };
         Problem(status, error.to_string())
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use twostep_engine::__private::members::Names;
+use twostep_engine::__private::records::write_attribute_fields;
 use twostep_engine::__private::streams::Entry;
 use twostep_engine::Client;
 
@@ -23,7 +24,8 @@ const LINE_END: &[u8] = b"\"}\n";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fields {
     Plain,
-    /// Also the ends of batches and decrees, the client's member and label, and the producer.
+    /// Also the ends of batches and decrees, the client's member and label, the producer, the offset,
+    /// the key, the headers and a null value.
     Details,
 }
 
@@ -189,6 +191,9 @@ fn write_head(
     if let Layout::Details(names) = layout {
         let (batch, decree) = (one.ends_batch, one.ends_decree);
         write!(out, r#","ends_batch":{batch},"ends_decree":{decree}"#)?;
+        if let Some(offset) = one.offset {
+            write!(out, r#","offset":"{offset}""#)?;
+        }
         if let Some(owner) = names.name(one.client) {
             out.write_all(br#","member":"#)?;
             serde_json::to_writer(&mut *out, &owner.member)?;
@@ -202,6 +207,13 @@ fn write_head(
             serde_json::to_writer(&mut *out, name)?;
             write!(out, r#","sequence":{sequence}"#)?;
         }
+        let attributes = one.attributes;
+        write_attribute_fields(
+            attributes.key,
+            attributes.headers(),
+            attributes.is_null,
+            out,
+        );
     }
     out.write_all(br#","operation_base64":""#)
 }

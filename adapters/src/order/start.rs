@@ -46,6 +46,14 @@ impl<'a> Start<'a> {
                 };
                 (place, check_reached(client, place, place.0).await?)
             }
+            Bound::Offset(offset) => {
+                let _turn = order.turn_for_large_read().await?;
+                let place = match client.cursor_before(offset).await? {
+                    cursor if is_at_end(cursor) => Place::behind(cursor.decree),
+                    cursor => Place::of(cursor),
+                };
+                (place, reached_decree(client, place.0).await?)
+            }
             Bound::Time(time) => {
                 let _turn = order.turn_for_large_read().await?;
                 let before = decree_before(&order.sessions, time).await?;

@@ -103,7 +103,7 @@ impl<'a> Stream<'a> {
             Bound::At(StreamStart::Newest) if wish.has_progress || wish.has_events() => {
                 newest_operation(client).await
             }
-            Bound::At(_) | Bound::Time(_) => None,
+            Bound::At(_) | Bound::Time(_) | Bound::Offset(_) => None,
         };
         let until = match wish.until {
             Some(Bound::After(cursor)) => Some(Place::of(check_cursor(client, cursor)?)),

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use chrono::DateTime;
-use twostep_engine::__private::streams::is_at_end;
+use twostep_engine::__private::streams::{is_at_end, parse_offset};
 use twostep_engine::{Cursor, Decree, StreamStart, Timestamp};
 
 use super::position_events::PositionEvents;
@@ -30,6 +30,8 @@ pub(super) enum Bound {
     After(Cursor),
     /// At the first decree with this agreed time, or a later one.
     Time(Timestamp),
+    /// At the operation with this offset.
+    Offset(u64),
 }
 
 pub(super) struct Wish {
@@ -134,9 +136,9 @@ impl Wish {
         };
         match name {
             "from" => {
-                let others =
-                    "`oldest`, `newest` or a decree, or a time such as 2026-12-24T18:00:00Z";
+                let others = "`oldest`, `newest` or a decree, or `offset:N`, or a time such as 2026-12-24T18:00:00Z";
                 let from = bound(value).or_else(|| time(value).map(Bound::Time));
+                let from = from.or_else(|| parse_offset(value).map(Bound::Offset));
                 self.from = from.ok_or_else(|| cursor_or(others))?;
             }
             "until" => {

@@ -48,6 +48,7 @@ use crate::budget::{Account, USED_UP};
 use crate::exchange::Exchange;
 use crate::http_server::PATIENCE;
 use crate::order::problem::{Problem, check_plain_body};
+use twostep_engine::__private::retention::only_orders;
 use twostep_engine::client::SessionPool;
 
 /// The most requests in one POST, as in CometBFT.
@@ -95,10 +96,15 @@ pub fn routes(
     address: SocketAddr,
     options: &RpcOptions,
 ) -> Router {
+    // Status 200 would tell a producer with a wrong URL that its operation was appended.
+    let (at_root, at_path) = match only_orders(first_epoch) {
+        true => (post(no_rpc), post(no_rpc)),
+        false => (post(on_post), post(on_post_to_path)),
+    };
     let routes = Router::new()
-        .route("/", post(on_post))
+        .route("/", at_root)
         .route("/websocket", get(on_upgrade))
-        .route("/{method}", get(on_get).post(on_post_to_path))
+        .route("/{method}", at_path.get(on_get))
         .layer(DefaultBodyLimit::max(MESSAGE_BYTES_MAX))
         .with_state(Arc::new(Server::new(
             sessions,
@@ -157,7 +163,22 @@ async fn on_post(
     State(server): State<Arc<Server>>,
     request: axum::extract::Request,
 ) -> Result<Response, Response> {
-    Ok(respond(&server, &read(request).await?).await)
+    let body = read(request).await?;
+    let names_method = |one: &Value| one.get("method").is_some();
+    let is_meant = parse(&body).is_ok_and(|it| match &it {
+        Value::Array(batch) => batch.is_empty() || batch.iter().any(names_method),
+        one => names_method(one),
+    });
+    let mut response = respond(&server, &body).await;
+    if !is_meant {
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+    }
+    Ok(response)
+}
+
+async fn no_rpc() -> Problem {
+    let why = "no such path, and nothing was appended; append with POST /order. /openapi.json lists all paths";
+    Problem(StatusCode::NOT_FOUND, why.to_owned())
 }
 
 async fn read(request: axum::extract::Request) -> Result<Bytes, Response> {

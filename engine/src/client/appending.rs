@@ -6,9 +6,14 @@ use twostep_protocol::__private::Rule;
 
 use super::cursor::Cursor;
 use super::pool::{PoolError, QUOTA_FULL, SessionPool, Unappended};
+use super::records::content::Content;
+use super::records::draft::{Draft, Head};
 use super::service::CallKind;
-use crate::execution::append_batch::{BatchHead, TAKES_NO_APPENDS, encode_call, members_bytes};
-use crate::message::part::{Append, AppendFate, AppendReply};
+use crate::execution::append_batch::{BatchHead, TAKES_NO_APPENDS, encode_single};
+use crate::execution::records::PLAIN_RECORDS_MAX;
+use crate::execution::records::answer::{Details, Flaw};
+use crate::execution::records::record::Record;
+use crate::message::part::{Append, AppendFate};
 use crate::platform;
 
 /// An operation that the cluster has executed.
@@ -32,6 +37,8 @@ pub struct AppendedBatch {
     pub last: Cursor,
     /// Whether they were appended before, under the same key.
     pub is_repeat: bool,
+    /// That of the first one. None if it was ordered before protocol version 5, and on an ABCI chain.
+    pub offset: Option<u64>,
 }
 
 /// Why a batch has no places.
@@ -41,9 +48,9 @@ pub enum BatchError {
     /// It has no operation.
     #[error("a batch needs at least one operation")]
     Empty,
-    /// It has more than 10,000 operations, or they and 25 bytes for each exceed this many bytes. Nothing was appended.
+    /// It has more than 65,536 operations, or they, their keys, their headers and 25 bytes for each exceed this many bytes. Nothing was appended.
     #[error(
-        "a batch has at most 10,000 operations, and {0} bytes with 25 for each; send less, or raise request_bytes_max"
+        "a batch has at most 65,536 operations, and {0} bytes with 25 for each; send less, or raise request_bytes_max"
     )]
     TooLarge(usize),
     /// The cluster has an earlier protocol version. Nothing was appended.
@@ -55,6 +62,24 @@ pub enum BatchError {
     /// The client's quota is full. Nothing was appended.
     #[error("{QUOTA_FULL}")]
     Quota,
+    /// The cluster has an earlier protocol version. Nothing was appended.
+    #[error("{NEEDS_RECORDS}")]
+    RecordsUnsupported,
+    /// An operation with its key and headers exceeds this many bytes, which admins have set. Nothing was appended.
+    #[error("{}", above_limit(*.0))]
+    OperationTooLarge(usize),
+    /// It has more than 65,532 operations, and compression is off. Nothing was appended.
+    #[error("{NEEDS_COMPRESSION}")]
+    NeedsCompression,
+}
+
+pub(super) const NEEDS_RECORDS: &str = "keys, headers, null values, marks and batches of more than 65,532 operations need protocol version 5; switch with `twostep cluster set version=5`";
+pub(super) const NEEDS_COMPRESSION: &str = "without compression a batch has at most 65,532 operations; send fewer, or ask the admins for `twostep cluster set compression=on`";
+
+pub(super) fn above_limit(bytes_max: usize) -> String {
+    format!(
+        "an operation with its key and headers has at most {bytes_max} bytes; send less, or ask the admins to raise operation_bytes_max"
+    )
 }
 
 /// Why an append has no place. An error covers this call: an earlier one with the same key may
@@ -65,7 +90,9 @@ pub enum AppendError {
     #[error("this key was used for other bytes, at {0}; choose a new key for each operation")]
     KeyReused(Cursor),
     /// The operation exceeds this many bytes. Nothing was appended.
-    #[error("an operation has at most {0} bytes; send less, or raise request_bytes_max")]
+    #[error(
+        "an operation has at most {0} bytes; send less, or raise request_bytes_max or operation_bytes_max"
+    )]
     TooLarge(usize),
     /// The cluster has protocol version 1, or is an ABCI chain with a genesis file. Nothing was appended.
     #[error(
@@ -100,11 +127,14 @@ impl SessionPool {
         key: Option<&[u8]>,
     ) -> Result<Appended, AppendError> {
         let appended = append_or_quota(self, operation, key).await;
-        appended.map_err(|error| match error {
-            BatchError::Append(error) => error,
-            BatchError::Quota => Unappended::Quota.into_pool_error().into(),
-            other => unreachable!("a single append has no such error: {other}"),
-        })
+        appended
+            .map(|(appended, _)| appended)
+            .map_err(|error| match error {
+                BatchError::OperationTooLarge(bytes_max) => AppendError::TooLarge(bytes_max),
+                BatchError::Append(error) => error,
+                BatchError::Quota => Unappended::Quota.into_pool_error().into(),
+                other => unreachable!("a single append has no such error: {other}"),
+            })
     }
 
     /// The most bytes of a batch, with 25 for each operation.
@@ -127,31 +157,78 @@ impl SessionPool {
         operations: &[impl AsRef<[u8]>],
         key: Option<&[u8]>,
     ) -> Result<AppendedBatch, BatchError> {
-        if !self
-            .has_rule(Rule::BatchedAppends)
+        self.append_content(&Content::of_operations(operations), key)
             .await
-            .map_err(AppendError::from)?
-        {
-            return Err(BatchError::Unsupported);
-        }
+    }
+
+    /// As [`append_batch`](Self::append_batch), for operations with keys, headers or null values. Those
+    /// need protocol version 5. The batch's idempotency `key` has nothing to do with the keys of its records.
+    ///
+    /// # Errors
+    /// [`BatchError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the whole batch may still be appended. Repeat it with the same `key`.
+    pub async fn append_records(
+        &self,
+        records: &[Record],
+        key: Option<&[u8]>,
+    ) -> Result<AppendedBatch, BatchError> {
+        self.append_content(&Content::of_records(records), key)
+            .await
+    }
+
+    async fn append_content(
+        &self,
+        content: &Content<'_>,
+        key: Option<&[u8]>,
+    ) -> Result<AppendedBatch, BatchError> {
+        let (rule, refusal) = match content.needs_annex() {
+            true => (Rule::Records, BatchError::RecordsUnsupported),
+            false => (Rule::BatchedAppends, BatchError::Unsupported),
+        };
         let bytes_max = self.batch_bytes_max();
-        if operations.len() > BatchHead::MEMBERS_MAX || members_bytes(operations) > bytes_max {
+        if !self.has_rule(rule).await.map_err(AppendError::from)? {
+            return Err(refusal);
+        }
+        if !content.fits(bytes_max) {
             return Err(BatchError::TooLarge(bytes_max));
         }
-        let others = operations.len().checked_sub(1).ok_or(BatchError::Empty)?;
-        let request = encode_call(key.map(short_key), operations);
-        let Appended {
-            cursor: first,
-            is_repeat,
-            ..
-        } = self.send_append(&request).await?;
-        let mut last = first;
+        let others = content.count().checked_sub(1).ok_or(BatchError::Empty)?;
+        let draft = Draft::of(Head::Batch(key.map(short_key)), content);
+        let tries = self
+            .client()
+            .tries_compression(content.count(), content.bytes())
+            .await;
+        let (appended, offset) = match self.send_compressed(tries.then_some(&draft)).await {
+            Some(ended) => ended?,
+            None if content.count() > PLAIN_RECORDS_MAX => {
+                return Err(BatchError::NeedsCompression);
+            }
+            None => {
+                self.send_append(&draft.into_plain(self.has_details()))
+                    .await?
+            }
+        };
+        let mut last = appended.cursor;
         last.index += u32::try_from(others).expect("they fit a request");
         Ok(AppendedBatch {
-            first,
+            first: appended.cursor,
             last,
-            is_repeat,
+            is_repeat: appended.is_repeat,
+            offset,
         })
+    }
+
+    fn has_details(&self) -> bool {
+        Rule::Records.holds_in(self.client().version())
+    }
+
+    /// None if the caller must send the draft as it is.
+    async fn send_compressed(&self, draft: Option<&Draft>) -> Option<Result<Placed, BatchError>> {
+        let call = draft?.compressed()?;
+        let ended = Box::pin(self.send_append(&call)).await;
+        Some(ended).filter(|ended| !matches!(ended, Err(BatchError::NeedsCompression)))
     }
 
     /// Orders a call, unless it is one of many repeats.
@@ -170,12 +247,31 @@ impl SessionPool {
         }
     }
 
-    async fn send_append(&self, request: &[u8]) -> Result<Appended, BatchError> {
+    async fn send_append(&self, request: &[u8]) -> Result<Placed, BatchError> {
         let reply = self.reply_to(request).await?;
         if reply == TAKES_NO_APPENDS {
             return Err(AppendError::Unsupported.into());
         }
-        let reply = AppendReply::parse(&reply).ok_or(AppendError::Pool(PoolError::Unknown))?;
+        match Flaw::in_answer(&reply) {
+            Some(Flaw::Compressed) => {
+                self.client().compression.set(false);
+                return Err(BatchError::NeedsCompression);
+            }
+            Some(Flaw::TooLarge { bytes_max }) => {
+                let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+                return Err(BatchError::OperationTooLarge(bytes_max));
+            }
+            // Of all that makes a batch malformed, only its length depends on the cluster.
+            Some(Flaw::Malformed) => {
+                return Err(AppendError::TooLarge(self.append_bytes_max()).into());
+            }
+            None => {}
+        }
+        let answer = Details::parse_answer(&reply);
+        let (reply, details) = answer.ok_or(AppendError::Pool(PoolError::Unknown))?;
+        if let Some(details) = details {
+            self.client().compression.set(details.may_compress);
+        }
         if reply.fate != AppendFate::Appended {
             self.repeats.add(request.len(), platform::now());
         }
@@ -184,21 +280,25 @@ impl SessionPool {
             return Err(AppendError::KeyReused(cursor).into());
         }
         let is_repeat = reply.fate == AppendFate::Repeated;
-        Ok(Appended {
+        let appended = Appended {
             cursor,
             reply: reply.reply.map(<[u8]>::to_vec),
             is_repeat,
-        })
+        };
+        Ok((appended, details.and_then(|it| it.offset)))
     }
 }
 
-/// As [`SessionPool::append`], but with an error that can name the quota. It is
-/// [`BatchError::Quota`] or [`BatchError::Append`].
+/// An append, and its offset if it has one.
+type Placed = (Appended, Option<u64>);
+
+/// As [`SessionPool::append`], but with the offset, and with an error that can name its cause:
+/// [`BatchError::Quota`], [`BatchError::OperationTooLarge`] or [`BatchError::Append`].
 pub async fn append_or_quota(
     pool: &SessionPool,
     operation: &[u8],
     key: Option<&[u8]>,
-) -> Result<Appended, BatchError> {
+) -> Result<Placed, BatchError> {
     let has_rule = pool.has_rule(Rule::Appends).await;
     if !has_rule.map_err(AppendError::from)? {
         return Err(AppendError::Unsupported.into());
@@ -207,8 +307,19 @@ pub async fn append_or_quota(
         return Err(AppendError::TooLarge(pool.append_bytes_max()).into());
     }
     let key = key.map(short_key);
-    pool.send_append(&Append { key, operation }.to_bytes())
-        .await
+    let fits = BatchHead::MEMBER_BYTES + operation.len() <= pool.batch_bytes_max();
+    let tries = fits && pool.client().tries_compression(1, operation.len()).await;
+    let draft = tries.then(|| Draft::of(Head::Single(key), &Content::of_operations(&[operation])));
+    if let Some(ended) = pool.send_compressed(draft.as_ref()).await {
+        return ended;
+    }
+    drop(draft);
+    let append = Append { key, operation };
+    let call = match pool.has_details() {
+        true => encode_single(append),
+        false => append.to_bytes(),
+    };
+    pool.send_append(&call).await
 }
 
 fn short_key(key: &[u8]) -> [u8; 16] {

@@ -35,6 +35,7 @@ use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
 use super::quota_watch::{QuotaQuestion, QuotaReports, QuotaWatch};
 use super::read_ahead::Shares;
+use super::records::permission::Permission;
 use super::revocation::Revocation;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
@@ -59,7 +60,7 @@ const QUOTA_PATIENCE_MAX: Duration = Duration::from_secs(5);
 pub struct Client {
     pub(super) id: ClientId,
     shared: Shared,
-    clusters: watch::Receiver<Cluster>,
+    pub(super) clusters: watch::Receiver<Cluster>,
     thread: Option<JoinHandle<()>>,
     /// The session for questions that the cluster has to order.
     reader: Mutex<Option<Arc<Session>>>,
@@ -67,6 +68,7 @@ pub struct Client {
     pub(super) read_ahead: Shares,
     pub(super) holds: Holds,
     pub(super) quota: Quota,
+    pub(super) compression: Permission,
     notices: Arc<Notices>,
     /// How long one call, or the opening of a session, may take.
     pub(super) call_timeout: Duration,
@@ -210,6 +212,7 @@ impl Client {
                 reports,
                 patience: call_timeout.min(QUOTA_PATIENCE_MAX),
             },
+            compression: Permission::default(),
             notices,
             shared,
             clusters,
@@ -529,12 +532,14 @@ impl Session {
         name: &str,
         generation: Generation,
         next: u64,
+        may_compress: bool,
     ) -> Option<PipelineHandle> {
         let (answer, started) = oneshot::channel();
         let new = NewPipeline {
             name: name.to_owned(),
             generation,
             next,
+            may_compress,
             session: self.handle,
             answer,
             _permit: self.shared.permit().await?,

@@ -23,8 +23,8 @@ pub(super) struct Fates {
 
 #[derive(Debug, Default)]
 struct Page {
-    /// The offset at which each batch begins, and the fate of the operation there.
-    runs: Vec<(u32, Fate)>,
+    /// The place at which each batch begins, and the fate and the offset of the operation there.
+    runs: Vec<(u32, Fate, Option<u64>)>,
     settled: u32,
     wakers: BTreeMap<u32, Waker>,
 }
@@ -33,7 +33,7 @@ struct Page {
 #[derive(Debug)]
 pub(super) struct AwaitedFate {
     page: Arc<Mutex<Page>>,
-    offset: u32,
+    place: u32,
 }
 
 impl Fates {
@@ -42,16 +42,16 @@ impl Fates {
     }
 
     pub fn add(&mut self) -> AwaitedFate {
-        let offset = self.added;
-        if offset == 0 {
+        let place = self.added;
+        if place == 0 {
             self.pages.push_back(Arc::default());
         }
-        self.added = (offset + 1) % PAGE_OPERATIONS;
+        self.added = (place + 1) % PAGE_OPERATIONS;
         self.len += 1;
         let page = self.pages.back().expect("a page stays until it is full");
         AwaitedFate {
             page: Arc::clone(page),
-            offset,
+            place,
         }
     }
 
@@ -64,7 +64,8 @@ impl Fates {
             let mut page = lock(&self.pages[0]);
             let start = page.settled;
             let end = PAGE_OPERATIONS.min(start + count - done);
-            page.runs.push((start, later(settled.fate, done)));
+            let offset = settled.offset.map(|first| first + u64::from(done));
+            page.runs.push((start, later(settled.fate, done), offset));
             page.settled = end;
             wakers.extend(
                 page.wakers
@@ -83,15 +84,29 @@ impl Fates {
 impl AwaitedFate {
     pub fn poll(&self, context: &Context<'_>) -> Poll<Fate> {
         let mut page = lock(&self.page);
-        if self.offset >= page.settled {
-            page.wakers.insert(self.offset, context.waker().clone());
-            return Poll::Pending;
+        match page.fate_at(self.place) {
+            Some((fate, _)) => Poll::Ready(fate),
+            None => {
+                page.wakers.insert(self.place, context.waker().clone());
+                Poll::Pending
+            }
         }
-        let (start, fate) = page.runs[page
-            .runs
-            .partition_point(|(start, _)| *start <= self.offset)
-            - 1];
-        Poll::Ready(later(fate, self.offset - start))
+    }
+
+    /// None until the operation is appended.
+    pub fn offset(&self) -> Option<u64> {
+        lock(&self.page).fate_at(self.place)?.1
+    }
+}
+
+impl Page {
+    fn fate_at(&self, place: u32) -> Option<(Fate, Option<u64>)> {
+        if place >= self.settled {
+            return None;
+        }
+        let (start, fate, offset) = self.runs[self.runs.partition_point(|run| run.0 <= place) - 1];
+        let by = place - start;
+        Some((later(fate, by), offset.map(|first| first + u64::from(by))))
     }
 }
 

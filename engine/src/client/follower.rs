@@ -1,16 +1,34 @@
 //! Reads the order as a stream of operations or of decrees.
 
+use std::collections::VecDeque;
+
 use twostep_protocol::__private::Rule;
 
 use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::following::Following;
+use super::offset_count::OffsetCount;
 use super::page_follower::PageFollower;
+use crate::execution::entries::{Entry, Unpacked};
 use crate::execution::notes::ExecutedDecree;
+use crate::execution::records::record::OrderedRecord;
 use crate::execution::stream::OrderedOperation;
 use crate::order::reader::Missing;
 use crate::types::{Decree, Timestamp};
+
+/// One read decompresses about this much, or one batch if that is longer.
+const UNPACKED_BYTES: usize = 1 << 20;
+
+/// Where a read may end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cut {
+    BetweenDecrees,
+    /// Between two calls.
+    Anywhere,
+    /// The same, and it must end with an epoch.
+    WhereOffsetsBegin,
+}
 
 /// Where a follower begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +70,9 @@ pub struct Follower<'a> {
     seeks_oldest: bool,
     /// Its owner has the operations up to here.
     after: Option<(Decree, u32)>,
-    /// What it has read to see whether it can begin.
-    first: Vec<ExecutedDecree>,
+    /// What it has read, and not given to its owner yet.
+    first: VecDeque<ExecutedDecree>,
+    offsets: OffsetCount,
 }
 
 impl Client {
@@ -100,7 +119,7 @@ impl Client {
     ) -> Result<Follower<'_>, FollowError> {
         let mut follower = self.new_follower(start, wanted, reached);
         if follower.pages.is_none() {
-            follower.first = follower.read_once().await?;
+            follower.first = follower.read_once().await?.into();
         }
         Ok(follower)
     }
@@ -123,7 +142,8 @@ impl Client {
             following: Following::new(self, decree.unwrap_or(1)),
             seeks_oldest: decree.is_none(),
             after: None,
-            first: Vec::new(),
+            first: VecDeque::new(),
+            offsets: OffsetCount::default(),
         };
         follower.following.reader.wanted = wanted;
         follower
@@ -183,17 +203,95 @@ impl Follower<'_> {
 
     /// The same, but it also returns after decrees without operations.
     pub(crate) async fn advance(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
-        let mut operations = Vec::new();
-        match &mut self.pages {
-            Some(pages) => operations = pages.next().await?,
-            None => {
-                for one in self.read().await? {
-                    add_operations(&one, &mut operations);
-                }
-            }
-        }
+        let Some(pages) = &mut self.pages else {
+            self.fill().await?;
+            let parts = self.unpack(Cut::Anywhere)?;
+            return Ok(parts
+                .iter()
+                .flat_map(Unpacked::entries)
+                .map(operation_of)
+                .collect());
+        };
+        let mut operations = pages.next().await?;
         operations.retain(|one| self.after < Some((one.decree, one.index)));
         Ok(operations)
+    }
+
+    /// As [`next`](Self::next), but with keys, headers, null values and offsets.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    ///
+    /// # Cancel safety
+    /// As for [`next`](Self::next).
+    pub async fn next_records(&mut self) -> Result<Vec<OrderedRecord>, FollowError> {
+        loop {
+            let records = match self.pages {
+                Some(_) => Vec::from_iter(self.next().await?.iter().map(|it| record_of(it.into()))),
+                None => {
+                    let parts = self.read_parts().await?;
+                    parts
+                        .iter()
+                        .flat_map(Unpacked::entries)
+                        .map(record_of)
+                        .collect()
+                }
+            };
+            if !records.is_empty() {
+                return Ok(records);
+            }
+        }
+    }
+
+    /// Waits for the next decrees, and gives them with their offsets. The last one may be cut short.
+    pub(crate) async fn read_parts(&mut self) -> Result<Vec<Unpacked>, FollowError> {
+        self.fill().await?;
+        let note = &self.first[0].note;
+        if !self.offsets.knows(note.decree) {
+            Box::pin(self.offsets.prepare(self.following.client, note)).await?;
+        }
+        self.unpack(Cut::WhereOffsetsBegin)
+    }
+
+    /// Takes decrees that it has read, until their compressed batches have given [`UNPACKED_BYTES`].
+    fn unpack(&mut self, cut: Cut) -> Result<Vec<Unpacked>, FollowError> {
+        let (mut parts, mut bytes) = (Vec::<Unpacked>::new(), 0);
+        let cluster = self.first[0].note.cluster;
+        while bytes < UNPACKED_BYTES
+            && let Some(next) = self.first.pop_front_if(|next| {
+                // Offsets begin with an epoch.
+                cut != Cut::WhereOffsetsBegin || next.note.cluster == cluster
+            })
+        {
+            let decree = next.note.decree;
+            let from = match self.after {
+                Some((after, index)) if after.0 == decree => index.saturating_add(1),
+                _ => 0,
+            };
+            let room = match cut {
+                Cut::BetweenDecrees => usize::MAX,
+                _ => UNPACKED_BYTES - bytes,
+            };
+            let mut part = match Unpacked::part(next, from, room) {
+                Ok(part) => part,
+                Err(unreadable) => {
+                    self.first.push_front(*unreadable);
+                    return Some(parts)
+                        .filter(|it| !it.is_empty())
+                        .ok_or(FollowError::Unsupported);
+                }
+            };
+            part.first_offset = self.offsets.first_of(decree);
+            bytes += part.unpacked_bytes();
+            if part.ends_decree() {
+                self.offsets.pass(decree, part.operations);
+            } else {
+                self.after = Some((Decree(decree), part.indexes.end));
+                self.first.push_front(part.decree.clone());
+            }
+            parts.push(part);
+        }
+        Ok(parts)
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
@@ -208,7 +306,7 @@ impl Follower<'_> {
 
     /// The follower has delivered all operations below this decree.
     pub(crate) fn next_decree(&self) -> Decree {
-        let read = self.first.first().map(|one| one.note.decree);
+        let read = self.first.front().map(|one| one.note.decree);
         let read = read.or(self.pages.as_ref().map(PageFollower::next_decree));
         Decree(read.unwrap_or(self.following.reader.next_decree()))
     }
@@ -224,12 +322,11 @@ impl Follower<'_> {
         if self.pages.is_some() {
             return Err(FollowError::Unsupported);
         }
-        let decrees = self.read().await?;
+        self.fill().await?;
+        let decrees = self.unpack(Cut::BetweenDecrees)?;
         let decrees = decrees.iter().map(|one| {
-            let mut operations = Vec::new();
-            add_operations(one, &mut operations);
-            operations.retain(|one| self.after < Some((one.decree, one.index)));
-            let note = &one.note;
+            let operations = one.entries().map(operation_of).collect();
+            let note = &one.decree.note;
             let (decree, time) = (Decree(note.decree), Timestamp(note.time));
             OrderedDecree {
                 decree,
@@ -244,11 +341,15 @@ impl Follower<'_> {
 
     /// Waits for the next decrees, at least one.
     pub(crate) async fn read(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
-        let mut decrees = std::mem::take(&mut self.first);
-        while decrees.is_empty() {
-            decrees = self.read_once().await?;
+        self.fill().await?;
+        Ok(std::mem::take(&mut self.first).into())
+    }
+
+    async fn fill(&mut self) -> Result<(), FollowError> {
+        while self.first.is_empty() {
+            self.first = self.read_once().await?.into();
         }
-        Ok(decrees)
+        Ok(())
     }
 
     async fn read_once(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
@@ -275,15 +376,23 @@ impl Follower<'_> {
     }
 }
 
-fn add_operations(one: &ExecutedDecree, operations: &mut Vec<OrderedOperation>) {
-    let (decree, time) = (Decree(one.note.decree), Timestamp(one.note.time));
-    one.operations(|index, client, operation| {
-        operations.push(OrderedOperation {
-            decree,
-            index,
-            client,
-            time,
-            operation: operation.to_vec(),
-        });
-    });
+fn operation_of(entry: Entry<'_>) -> OrderedOperation {
+    OrderedOperation {
+        decree: entry.decree,
+        index: entry.index,
+        client: entry.client,
+        time: entry.time,
+        operation: entry.operation.to_vec(),
+    }
+}
+
+fn record_of(entry: Entry<'_>) -> OrderedRecord {
+    OrderedRecord {
+        decree: entry.decree,
+        index: entry.index,
+        offset: entry.offset,
+        client: entry.client,
+        time: entry.time,
+        record: entry.attributes.to_record(entry.operation),
+    }
 }

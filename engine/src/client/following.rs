@@ -20,7 +20,7 @@ const POLLS_ALIKE: u32 = 25;
 
 #[derive(Debug)]
 pub(crate) struct Following<'a> {
-    client: &'a Client,
+    pub client: &'a Client,
     pub reader: Reader,
     links: OrderLinks<'a>,
     /// While it is the reader's turn: when that begins.

@@ -20,7 +20,7 @@
 #![deny(missing_docs)]
 
 pub(crate) mod appending;
-mod backlog;
+pub(crate) mod backlog;
 mod belief;
 /// Has no items. Programs of earlier releases may name it.
 pub mod bundling {}
@@ -47,6 +47,7 @@ mod learners;
 mod long_wait;
 mod matching;
 mod notices;
+mod offset_count;
 pub(crate) mod order_links;
 mod order_questions;
 mod order_timeout;
@@ -60,6 +61,7 @@ pub(crate) mod quota_watch;
 mod read_ahead;
 mod reads;
 mod receipts;
+pub(crate) mod records;
 mod repeats;
 pub(crate) mod revocation;
 pub(crate) mod saved_state;
@@ -94,6 +96,7 @@ pub use self::service::{
 pub use self::setup::{AuthenticatorKeys, ClientSetup, ClientTuning};
 pub use self::skipping::send_skip;
 pub use self::transaction::Transaction;
+pub use crate::execution::records::record::{OrderedRecord, Record};
 pub use crate::execution::stream::OrderedOperation;
 #[cfg(feature = "store")]
 pub use crate::store::recipes;
@@ -105,6 +108,7 @@ pub use follow_error::FollowError;
 pub use follower::{Follower, OrderedDecree, StreamStart};
 pub use producer::{Delivery, Producer, ProducerError};
 pub use saved_state::SavedState;
+pub use streams::offsets::OffsetError;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

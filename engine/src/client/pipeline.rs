@@ -9,7 +9,8 @@
 //! |---|---|
 //! | a full batch waits | makes its call. The pacer sends it when the links have capacity |
 //! | less waits | makes its call when the pacer would send it, so a lone operation leaves at once |
-//! | a gap, or a call without an answer | lets all calls end, halves its window, and sends the batches without a place again |
+//! | a batch is worth compressing | gives its draft to the host, and makes its call when that returns it |
+//! | a gap, a compressed batch while that is off, or a call without an answer | lets all calls end, halves its window, and sends the batches without a place again |
 //! | any other refusal, or f+1 learners report a full quota | lets all calls end, and fails all operations without a place |
 
 use std::collections::VecDeque;
@@ -17,12 +18,15 @@ use std::sync::Arc;
 
 use twostep_protocol::__private::Room;
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Queued};
+use super::records::compression_choice::CompressionChoice;
+use super::records::draft::{Draft, Head};
 use super::{CallOutcome, ClientCore, ClientEffects, OpenError, Rejection, SessionHandle};
 use crate::execution::append_batch::BatchHead;
 use crate::execution::producers::wire::{
     Form, Generation, NamedAppend, Place, ProducerAnswer, Refusal,
 };
+use crate::execution::records::answer::{Details, Flaw};
 use crate::message::Message;
 use crate::types::{NodeSet, SessionId, Time};
 
@@ -30,6 +34,8 @@ use crate::types::{NodeSet, SessionId, Time};
 const WINDOW_MAX: usize = Form::Pipelined.receipts();
 /// About this many bundles in flight fill the links.
 const FILLING_BUNDLES: usize = 8;
+/// The most batches that the host compresses at a time.
+const COMPRESSING_MAX: usize = 4;
 /// Other processes of the client may displace a new session, but hardly so often in a row.
 pub(super) const REFUSED_SESSIONS_MAX: u32 = 3;
 
@@ -44,7 +50,10 @@ pub struct Pipeline {
     /// Buffers of settled batches. Fresh pages would cost more than the copies into them.
     spare: Vec<Vec<u8>>,
     batches: VecDeque<SealedBatch>,
-    /// How many of them, from the front, are in flight or have had their try in this round.
+    /// The drafts that the host has yet to take, with the tokens of their batches.
+    drafts: VecDeque<(u64, Draft)>,
+    compression: CompressionChoice,
+    /// How many batches, from the front, are in flight or have had their try in this round.
     tried: usize,
     in_flight: usize,
     window: usize,
@@ -65,8 +74,12 @@ struct SealedBatch {
     count: usize,
     /// The bytes of its members, with their headers.
     bytes: usize,
-    call: Arc<Vec<u8>>,
+    /// None while the host compresses it.
+    call: Option<Arc<Vec<u8>>>,
+    /// Beside a compressed call, in case admins turn compression off.
+    draft: Option<Draft>,
     first: Option<Place>,
+    offset: Option<u64>,
     /// Whether a try has ended without an answer.
     is_in_doubt: bool,
     /// Whether all earlier batches had their places when the last try began.
@@ -93,6 +106,8 @@ enum Recovery {
 pub struct Settled {
     pub count: usize,
     pub fate: Fate,
+    /// That of the first one, if they have offsets.
+    pub offset: Option<u64>,
 }
 
 /// The outcome of some operations.
@@ -127,6 +142,8 @@ impl Pipeline {
             waiting: Backlog::default(),
             spare: Vec::new(),
             batches: VecDeque::new(),
+            drafts: VecDeque::new(),
+            compression: CompressionChoice::default(),
             tried: 0,
             in_flight: 0,
             window: WINDOW_MAX,
@@ -142,8 +159,38 @@ impl Pipeline {
 
     /// Queues an operation that fits into [`NamedAppend::bytes_max`].
     pub fn push(&mut self, operation: &[u8]) {
-        self.waiting.push(operation);
+        self.push_queued(&Queued::of_operation(operation));
+    }
+
+    /// The same with attributes or a mark, which need protocol version 5.
+    pub fn push_queued(&mut self, queued: &Queued<'_>) {
+        self.waiting.push(queued);
         self.due = Some(Time(0));
+    }
+
+    /// What the answer that opened the name has said. Later answers replace it.
+    pub fn allow_compression(&mut self, is_allowed: bool) {
+        self.compression.is_allowed = is_allowed;
+    }
+
+    /// A batch for the host to compress, with its token. The host asks after each [`turn`](Self::turn).
+    pub fn take_draft(&mut self) -> Option<(u64, Draft)> {
+        self.drafts.pop_front()
+    }
+
+    /// Returns a draft, with the result of [`Draft::compressed`].
+    pub fn on_compressed(&mut self, token: u64, draft: Draft, call: Option<Vec<u8>>) {
+        self.due = Some(Time(0));
+        // A pipeline that has ended drops its batches.
+        let Some(batch) = self.batches.iter_mut().find(|batch| batch.token == token) else {
+            return;
+        };
+        self.compression
+            .on_result(batch.bytes, call.as_ref().map(Vec::len));
+        (batch.call, batch.draft) = match call {
+            Some(call) => (Some(Arc::new(call)), Some(draft)),
+            None => (Some(Arc::new(draft.into_plain(false))), None),
+        };
     }
 
     /// Whether operations wait for a batch. Then a few more would not leave any sooner.
@@ -200,11 +247,15 @@ impl Pipeline {
             && (self.tried < self.batches.len() || self.seal(core, session, now))
         {
             let batch = &mut self.batches[self.tried];
+            let is_refused = !self.compression.is_allowed && batch.first.is_none();
+            if let Some(draft) = batch.draft.take_if(|_| is_refused) {
+                batch.call = Some(Arc::new(draft.into_plain(false)));
+            }
+            let Some(call) = &batch.call else {
+                return self.seal_ahead(core, session, now);
+            };
             if batch.first.is_none() {
-                if core
-                    .call_shared(session, &batch.call, batch.token, now)
-                    .is_err()
-                {
+                if core.call_shared(session, call, batch.token, now).is_err() {
                     self.recovery = Some(Recovery::ReplaceSession);
                     self.due = Some(now);
                     return;
@@ -239,11 +290,18 @@ impl Pipeline {
         let recovery = match outcome {
             CallOutcome::Committed { reply, .. } => match reply.and_then(ProducerAnswer::parse) {
                 Some(ProducerAnswer::Appended { first, .. }) => {
+                    let details = reply.and_then(ProducerAnswer::more_in::<Details>);
                     batch.first = Some(first);
+                    batch.offset = details.and_then(|it| it.offset);
+                    self.compression.is_allowed = details.is_some_and(|it| it.may_compress);
                     self.window = WINDOW_MAX.min(self.window + 1);
                     return;
                 }
                 Some(ProducerAnswer::Refused(Refusal::Gap { .. })) if !batch.was_oldest => {
+                    Recovery::Resend
+                }
+                Some(ProducerAnswer::Refused(Refusal::Flawed(Flaw::Compressed))) => {
+                    self.compression.is_allowed = false;
                     Recovery::Resend
                 }
                 Some(ProducerAnswer::Refused(refusal)) => {
@@ -277,7 +335,11 @@ impl Pipeline {
         let Some(oldest) = self.batches.front() else {
             let fate = Fate::Never(refusal?);
             let count = std::mem::take(&mut self.waiting).len();
-            return (count > 0).then_some(Settled { count, fate });
+            return (count > 0).then_some(Settled {
+                count,
+                fate,
+                offset: None,
+            });
         };
         let fate = match oldest.first {
             Some(first) => Fate::Appended(first),
@@ -287,13 +349,25 @@ impl Pipeline {
             },
             None => Fate::Never(refusal?),
         };
-        let count = oldest.count;
-        let buffer = Arc::into_inner(self.batches.pop_front()?.call);
+        let SealedBatch {
+            count,
+            call,
+            draft,
+            offset,
+            ..
+        } = self.batches.pop_front()?;
+        let buffer = draft
+            .map(Draft::into_buffer)
+            .or_else(|| Arc::into_inner(call?));
         if self.spare.len() < FILLING_BUNDLES {
             self.spare.extend(buffer);
         }
         self.tried = self.tried.saturating_sub(1);
-        Some(Settled { count, fate })
+        Some(Settled {
+            count,
+            fate,
+            offset,
+        })
     }
 
     /// Closes its session. The host gets no outcomes for the calls in flight, and drops the pipeline.
@@ -323,16 +397,33 @@ impl Pipeline {
         None
     }
 
+    /// Keeps the host's compressor busy. Only full batches are cut early, because the pacer does not
+    /// know of them yet.
+    fn seal_ahead(&mut self, core: &mut ClientCore, session: SessionHandle, now: Time) {
+        while self.batches.len() < self.window.min(self.tried + COMPRESSING_MAX)
+            && self.waiting.bytes() >= self.batch_bytes_max(core, now)
+        {
+            self.seal(core, session, now);
+        }
+    }
+
+    /// The length of a full batch before its compression.
+    fn batch_bytes_max(&self, core: &ClientCore, now: Time) -> usize {
+        // A smaller window has larger batches, so that it still carries what the links can.
+        let wanted = core.bundle_bytes(now) * FILLING_BUNDLES.div_ceil(self.window);
+        (self.compression.before(wanted))
+            .min(NamedAppend::bytes_max(&self.name, core.request_bytes_max()))
+    }
+
     /// Cuts the next batch from the waiting operations. Returns false if they should wait for more.
     fn seal(&mut self, core: &mut ClientCore, session: SessionHandle, now: Time) -> bool {
         if self.waiting.is_empty() {
             return false;
         }
-        // A smaller window has larger batches, so that it still carries what the links can.
-        let wanted = core.bundle_bytes(now) * FILLING_BUNDLES.div_ceil(self.window);
-        let bytes_max = wanted.min(NamedAppend::bytes_max(&self.name, core.request_bytes_max()));
+        let bytes_max = self.batch_bytes_max(core, now);
+        let sent_bytes = self.compression.after(self.waiting.bytes());
         if self.waiting.bytes() < bytes_max
-            && let Room::Until(until) = core.room_behind(session, self.waiting.bytes(), now)
+            && let Room::Until(until) = core.room_behind(session, sent_bytes, now)
         {
             self.due = Some(until.unwrap_or(now + core.retry_wait()));
             return false;
@@ -343,15 +434,26 @@ impl Pipeline {
             sequence: self.next,
             form: Form::Pipelined,
         };
-        let mut call = self.spare.pop().unwrap_or_default();
+        let buffer = self.spare.pop().unwrap_or_default();
         let bytes_before = self.waiting.bytes();
-        let count = head.write_call(&mut call, |call| self.waiting.take(bytes_max, call));
+        let fill = |call: &mut Vec<u8>| self.waiting.take(bytes_max, call);
+        let draft = Draft::write(Head::Named(head), buffer, fill);
+        let (count, bytes) = (draft.count(), bytes_before - self.waiting.bytes());
+        let token = self.first_token + self.sealed % Pipeline::TOKENS;
+        let call = if self.compression.tries(bytes) {
+            self.drafts.push_back((token, draft));
+            None
+        } else {
+            Some(Arc::new(draft.into_plain(false)))
+        };
         self.batches.push_back(SealedBatch {
-            token: self.first_token + self.sealed % Pipeline::TOKENS,
+            token,
             count,
-            bytes: bytes_before - self.waiting.bytes(),
-            call: Arc::new(call),
+            bytes,
+            call,
+            draft: None,
             first: None,
+            offset: None,
             is_in_doubt: false,
             was_oldest: false,
         });

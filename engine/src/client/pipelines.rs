@@ -7,8 +7,11 @@ use std::task::Waker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot, watch};
 use twostep_net::WakeUp;
 
+use super::backlog::Queued;
 use super::fates::{AwaitedFate, Fates};
 use super::pipeline::{Fate, Pipeline, Settled};
+use super::records::compressor::Compressor;
+use super::records::draft::Draft;
 use super::{ClientCore, SessionHandle};
 use crate::disk::lock;
 use crate::execution::producers::wire::{Generation, Refusal};
@@ -28,6 +31,7 @@ pub(super) struct NewPipeline {
     pub name: String,
     pub generation: Generation,
     pub next: u64,
+    pub may_compress: bool,
     pub session: SessionHandle,
     pub answer: oneshot::Sender<PipelineHandle>,
     pub _permit: OwnedSemaphorePermit,
@@ -95,7 +99,7 @@ impl PipelineHandle {
 
     pub fn push(
         &self,
-        operation: &[u8],
+        queued: &Queued<'_>,
         reserved: SemaphorePermit<'_>,
     ) -> Result<AwaitedFate, End> {
         let mut state = lock(&self.0.state);
@@ -107,7 +111,7 @@ impl PipelineHandle {
         state.permits += reserved.num_permits();
         reserved.forget();
         state.next += 1;
-        state.pipeline.push(operation);
+        state.pipeline.push_queued(queued);
         let fate = state.fates.add();
         if state.permits > state.wake_above {
             state.wake_above = usize::MAX;
@@ -134,6 +138,14 @@ impl PipelineHandle {
     }
 }
 
+impl Shared {
+    fn compress(&self, token: u64, draft: Draft) {
+        let call = draft.compressed();
+        lock(&self.state).pipeline.on_compressed(token, draft, call);
+        self.waker.wake();
+    }
+}
+
 impl Drop for PipelineHandle {
     fn drop(&mut self) {
         lock(&self.0.state).is_stopped = true;
@@ -148,6 +160,7 @@ pub(super) struct Pipelines {
     next_token: u64,
     capacity: Arc<Semaphore>,
     waker: WakeUp,
+    compressor: Compressor,
 }
 
 struct Running {
@@ -162,11 +175,12 @@ impl Pipelines {
             next_token: FIRST_TOKEN,
             capacity: Arc::new(Semaphore::new(CAPACITY_BYTES as usize)),
             waker,
+            compressor: Compressor::default(),
         }
     }
 
     pub fn start(&mut self, new: NewPipeline) {
-        let state = State {
+        let mut state = State {
             pipeline: Pipeline::new(
                 &new.name,
                 new.generation,
@@ -180,6 +194,7 @@ impl Pipelines {
             next: new.next,
             is_stopped: false,
         };
+        state.pipeline.allow_compression(new.may_compress);
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             capacity: Arc::clone(&self.capacity),
@@ -218,7 +233,9 @@ impl Pipelines {
     }
 
     pub fn turn(&mut self, core: &mut ClientCore, now: Time) {
-        self.running.retain(|_, running| running.turn(core, now));
+        let compressor = &mut self.compressor;
+        self.running
+            .retain(|_, running| running.turn(core, compressor, now));
     }
 
     pub fn deadline(&self) -> Option<Time> {
@@ -231,7 +248,7 @@ impl Pipelines {
 
 impl Running {
     /// Returns whether the pipeline continues.
-    fn turn(&mut self, core: &mut ClientCore, now: Time) -> bool {
+    fn turn(&mut self, core: &mut ClientCore, compressor: &mut Compressor, now: Time) -> bool {
         let mut state = lock(&self.shared.state);
         let settled = Vec::from_iter(std::iter::from_fn(|| state.pipeline.take_settled()));
         let held = state.pipeline.bytes_with(OPERATION_BYTES);
@@ -240,6 +257,14 @@ impl Running {
             state.pipeline.close(core);
         } else {
             state.pipeline.turn(core, now);
+        }
+        while let Some((token, draft)) = state.pipeline.take_draft() {
+            if compressor.start() {
+                let shared = Arc::clone(&self.shared);
+                compressor.run(move || shared.compress(token, draft));
+            } else {
+                state.pipeline.on_compressed(token, draft, None);
+            }
         }
         self.due = state.pipeline.deadline();
         state.wake_above = if state.pipeline.is_gathering() {
@@ -283,6 +308,7 @@ impl Drop for Running {
         let rest = Settled {
             count: state.fates.len(),
             fate: Fate::Unknown,
+            offset: None,
         };
         self.publish(state, &[rest], 0);
     }

@@ -9,13 +9,13 @@ use super::ClientEffects;
 use super::sent_bundles::SentBundles;
 use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
-use crate::execution::append_batch::requests_of;
+use crate::execution::append_batch::{ANNEX_ROOM_BYTES, requests_of};
 use crate::execution::producers::wire::NamedAppend;
 use crate::message::Message;
 use crate::message::batch::{
     Batch, BundleClaim, BundleWriter, Request, RequestKind, TAG_BYTES, request_bytes,
 };
-use crate::types::{ClientId, Digest, NodeSet, Party, SessionId, Timestamp};
+use crate::types::{ClientId, Digest, NodeSet, Party, Seq, SessionId, Timestamp};
 
 /// Tags may be this long, or as long as their bundle. The leader sends them to every node, so beyond
 /// that a signature alone costs less.
@@ -208,4 +208,22 @@ impl Sender {
         writer.clear();
         1
     }
+}
+
+/// Whether a call above the limit is an append that only its annex makes too long.
+pub(super) fn fits_with_annex(kind: RequestKind, operation: &[u8], limit: usize) -> bool {
+    let call = Request {
+        kind,
+        session: SessionId::NONE,
+        seq: Seq(0),
+        operation,
+    };
+    let requests = requests_of(&call).or_else(|| NamedAppend::requests_of(&call));
+    operation.len() <= limit + ANNEX_ROOM_BYTES
+        && requests.is_some_and(|all| {
+            all[1..]
+                .last()
+                .is_some_and(|last| last.kind == RequestKind::Admin)
+                && all.iter().all(|one| one.operation.len() <= limit)
+        })
 }

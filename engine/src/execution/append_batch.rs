@@ -5,6 +5,8 @@
 //! ```text
 //! head    4 | checksum u128    or    5 | checksum u128 | key [16]          a request of kind `Part`
 //! call    head | for each member: length u32 | zeros | operation           what a client keeps
+//! annex   length u32 | 1 | zeros | annex                                   may end a call
+//! single  6 | a single append as a member | annex                          its call, if it has an annex
 //! ```
 //!
 //! The zeros give a call the most bytes that it has in a bundle.
@@ -12,7 +14,10 @@
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::append_keys::Key;
+use super::records::PLAIN_RECORDS_MAX;
+use super::records::annex::Annex;
 use crate::message::batch::{Request, RequestKind};
+use crate::message::part::Append;
 use crate::types::SessionId;
 
 /// The answer of a cluster that takes no appends. It names no fate that clients before release 0.5.0 know, so they say
@@ -21,6 +26,11 @@ pub(crate) const TAKES_NO_APPENDS: [u8; 1] = [u8::MAX];
 
 const WITHOUT_KEY: u8 = 4;
 const WITH_KEY: u8 = 5;
+const SINGLE: u8 = 6;
+/// Where the header of a member says that it is an annex.
+const IS_ANNEX_AT: usize = 4;
+/// A call with an annex may exceed `request_bytes_max` by this much. Each body has that room.
+pub(crate) const ANNEX_ROOM_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHead {
@@ -33,6 +43,7 @@ impl BatchHead {
     pub const BYTES_MAX: usize = 1 + size_of::<u128>() + size_of::<Key>();
     /// What a member takes beside its operation.
     pub const MEMBER_BYTES: usize = 25;
+    /// The most members of a batch that a program cuts by itself.
     pub const MEMBERS_MAX: usize = 10_000;
 
     /// None unless the request is one.
@@ -40,6 +51,12 @@ impl BatchHead {
         let rest = &mut { request.operation };
         let head = (request.kind == RequestKind::Part).then(|| BatchHead::take(rest))?;
         head.filter(|_| rest.is_empty())
+    }
+
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let kind = [self.key.map_or(WITHOUT_KEY, |_| WITH_KEY)];
+        let key = self.key.as_ref().map_or(&[][..], |key| key);
+        [&kind, &self.checksum.to_le_bytes()[..], key].concat()
     }
 
     pub(super) fn take(bytes: &mut &[u8]) -> Option<BatchHead> {
@@ -73,9 +90,7 @@ pub(crate) fn members_bytes(operations: &[impl AsRef<[u8]>]) -> usize {
 
 /// Panics if an operation has 4 GiB.
 pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut call = Vec::with_capacity(BatchHead::BYTES_MAX + members_bytes(operations));
-    call.push(key.map_or(WITHOUT_KEY, |_| WITH_KEY));
-    call.extend([0; 16].into_iter().chain(key.into_iter().flatten()));
+    let mut call = BatchHead { checksum: 0, key }.to_bytes();
     let first = call.len();
     write_members(operations, &mut call);
     let checksum = xxh3_128(&call[first..]);
@@ -83,7 +98,30 @@ pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8>
     call
 }
 
-pub(super) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>) {
+/// The call of a single append with an empty annex, which asks for the details of its answer.
+pub fn encode_single(append: Append<'_>) -> Vec<u8> {
+    let head = Append {
+        operation: &[],
+        ..append
+    };
+    let (head, annex) = (head.to_bytes(), Annex::beginning(&[], false, false));
+    let parts: [&[u8]; 6] = [
+        &[SINGLE],
+        &header_of(head.len() + append.operation.len()),
+        &head,
+        append.operation,
+        &annex_header(annex.len()),
+        &annex,
+    ];
+    parts.concat()
+}
+
+/// The single append of such a call.
+pub(crate) fn single_in(call: &[u8]) -> Option<&[u8]> {
+    take_member(&mut call.strip_prefix(&[SINGLE])?)
+}
+
+pub(crate) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>) {
     call.reserve_exact(members_bytes(operations));
     for operation in operations.iter().map(AsRef::as_ref) {
         call.extend_from_slice(&member_header(operation));
@@ -92,16 +130,39 @@ pub(super) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>)
 }
 
 pub(crate) fn member_header(operation: &[u8]) -> [u8; BatchHead::MEMBER_BYTES] {
-    let length = u32::try_from(operation.len()).expect("it fits a request");
+    header_of(operation.len())
+}
+
+pub(crate) fn annex_header(length: usize) -> [u8; BatchHead::MEMBER_BYTES] {
+    let mut header = header_of(length);
+    header[IS_ANNEX_AT] = 1;
+    header
+}
+
+fn header_of(length: usize) -> [u8; BatchHead::MEMBER_BYTES] {
+    let length = u32::try_from(length).expect("it fits a request");
     let mut header = [0; BatchHead::MEMBER_BYTES];
     header[..4].copy_from_slice(&length.to_le_bytes());
     header
 }
 
-/// The head and the members of a call. None if it is no batch.
+/// Removes a member from the front, and returns its operation.
+#[inline]
+pub(crate) fn take_member<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = rest.split_off(..BatchHead::MEMBER_BYTES)?.first_chunk()?;
+    rest.split_off(..u32::from_le_bytes(*length) as usize)
+}
+
+/// The head, the members and the annex of a call. None if it is only one request.
 pub fn requests_of<'a>(call: &Request<'a>) -> Option<Vec<Request<'a>>> {
-    let mut rest = call.operation;
-    (call.kind == RequestKind::Part).then(|| BatchHead::take(&mut rest))??;
+    let mut rest = (call.kind == RequestKind::Part).then_some(call.operation)?;
+    if let Some(single) = single_in(rest) {
+        let annex = &rest[1 + BatchHead::MEMBER_BYTES + single.len()..];
+        let mut requests = split_call(call, annex)?;
+        requests[0].operation = single;
+        return Some(requests);
+    }
+    BatchHead::take(&mut rest)?;
     split_call(call, rest)
 }
 
@@ -110,14 +171,16 @@ pub(super) fn split_call<'a>(call: &Request<'a>, mut rest: &'a [u8]) -> Option<V
     let operation = &call.operation[..call.operation.len() - rest.len()];
     let mut requests = vec![Request { operation, ..*call }];
     while !rest.is_empty() {
-        let length = rest.split_off(..BatchHead::MEMBER_BYTES)?.first_chunk()?;
         requests.push(Request {
-            kind: RequestKind::Operation,
-            operation: rest.split_off(..u32::from_le_bytes(*length) as usize)?,
+            kind: match rest.get(IS_ANNEX_AT)? {
+                0 => RequestKind::Operation,
+                _ => RequestKind::Admin,
+            },
+            operation: take_member(&mut rest)?,
             ..*call
         });
     }
-    (requests.len() <= 1 + BatchHead::MEMBERS_MAX).then_some(requests)
+    (requests.len() <= 2 + PLAIN_RECORDS_MAX).then_some(requests)
 }
 
 #[cfg(test)]

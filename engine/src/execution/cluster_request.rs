@@ -123,6 +123,8 @@ pub enum ClusterRefusal {
     Withheld,
     /// The rest of the list of clients is reserved for signed changes.
     HalfFull,
+    /// The state machine runs in another process, as an ABCI application does, and takes no compression.
+    ExternalMachine,
 }
 
 impl Signable for ClusterChange {

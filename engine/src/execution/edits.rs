@@ -55,6 +55,13 @@ pub enum Edit {
         client: ClientId,
         consumer: Option<String>,
     },
+    SetCompression {
+        is_on: bool,
+    },
+    /// Sets or removes `operation_bytes_max`.
+    SetOperationLimit {
+        bytes: Option<u64>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@
 //!
 //! Learners of release 0.4.0 pass the question to their state machine. So the answer has a mark, too.
 
-use super::append_batch::BatchHead;
+use super::append_batch::{BatchHead, single_in};
 use super::append_keys::Key;
 use crate::message::part::Append;
 
@@ -23,7 +23,7 @@ pub(crate) struct KeyQuestion {
 impl KeyQuestion {
     /// The question about the call of a single append or a batch. None if it has no key.
     pub fn about(call: &[u8]) -> Option<KeyQuestion> {
-        let (key, checksum) = match Append::parse(call) {
+        let (key, checksum) = match Append::parse(single_in(call).unwrap_or(call)) {
             Some(append) => (append.key?, xxhash_rust::xxh3::xxh3_128(append.operation)),
             None => {
                 let head = BatchHead::take(&mut { call })?;

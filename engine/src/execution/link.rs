@@ -4,6 +4,7 @@
 //! results(d) = H(summary(d))
 //! summary      digest of the note [32] | its length u32 | length of the body u32 | link
 //! link         results(d − 1) [32] | outcome [32]
+//! outcome      from version 5 on: its first 24 bytes | the offset of the decree's first operation u64
 //! ```
 //!
 //! So whoever knows the results of one decree can verify all notes before it, from any source.
@@ -38,6 +39,19 @@ pub(crate) struct Link {
 
 impl Link {
     pub const BYTES: usize = 64;
+
+    /// The outcome of a decree of version 5. So its offset is wherever its link is: on disks, in
+    /// repairs and in proofs, and under the learners' signatures.
+    pub fn outcome_with(mut outcome: Digest, first_offset: u64) -> Digest {
+        outcome.0[24..].copy_from_slice(&first_offset.to_le_bytes());
+        outcome
+    }
+
+    /// The offset of the decree's first operation, or of the next one if it has none. It means nothing
+    /// before version 5.
+    pub fn first_offset(self) -> u64 {
+        u64::from_le_bytes(*self.outcome.0.last_chunk().expect("a digest is longer"))
+    }
 
     pub fn to_bytes(self) -> [[u8; 32]; 2] {
         [self.before.0, self.outcome.0]

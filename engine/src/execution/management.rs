@@ -24,9 +24,15 @@ pub(super) fn execute(
     tables: &SharedDecrees,
     context: &Context,
     request: &[u8],
+    is_external: bool,
 ) -> (ClusterAnswer, Vec<ClientId>) {
     let sender = context.client;
     let done = match ClusterRequest::parse(request).filter(|_| registry.is_admin(sender)) {
+        Some(ClusterRequest::Change { change, .. })
+            if is_external && change.edits.contains(&Edit::SetCompression { is_on: true }) =>
+        {
+            Err(ClusterRefusal::ExternalMachine)
+        }
         Some(ClusterRequest::Change { change, signatures }) => {
             apply(registry, tables, context, &change, &signatures)
         }
@@ -149,6 +155,8 @@ fn apply(
             Edit::SetRepairRate { bytes_per_s } => {
                 tables.settings().repair_bytes_per_s = *bytes_per_s;
             }
+            Edit::SetCompression { is_on } => tables.settings().has_compression = *is_on,
+            Edit::SetOperationLimit { bytes } => tables.settings().operation_bytes_max = *bytes,
             Edit::Release { client, consumer } => {
                 tables
                     .retention()

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{ClusterId, Epoch, Scope};
 
+use super::numbering::Numbering;
+use super::records::annex::Annex;
+use super::records::compression::operations_in;
 use crate::message::batch::{Batch, Request, RequestKind};
 use crate::message::part::Append;
 use crate::types::{ClientId, Digest, Timestamp, Value};
@@ -66,15 +69,24 @@ impl Note {
         self.assembled.iter().map(|(_, whole)| whole.len()).sum()
     }
 
-    /// As [`ExecutedDecree::operations`], for the batch of this note.
-    pub(crate) fn operations_in(&self, batch: &Batch, mut each: impl FnMut(u32, ClientId, &[u8])) {
-        let mut index = 0;
+    /// Calls `each` with all that followers get of this note's batch. It decompresses nothing.
+    #[inline]
+    pub(crate) fn walk<'a>(
+        &'a self,
+        batch: &'a Batch,
+        mut each: impl FnMut(u32, ClientId, Delivered<'a>),
+    ) {
+        let mut numbering = Numbering::new(&self.skipped);
         for bundle in batch.bundles() {
+            numbering.begin_bundle();
             for (request, _) in bundle.marked_requests() {
-                if let Some(operation) = self.operation_of(index, &request) {
-                    each(index, bundle.client, operation);
+                let numbered = numbering.number(&request);
+                let (index, head) = (numbered.index, numbered.head);
+                if let Some(annex) = numbered.annex {
+                    each(index, bundle.client, Delivered::Annex { head, annex });
+                } else if let Some(operation) = self.operation_of(index, &request) {
+                    each(index, bundle.client, Delivered::Operation(operation));
                 }
-                index += 1;
             }
         }
     }
@@ -98,6 +110,27 @@ impl Note {
     }
 }
 
+/// A request that gives followers something.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Delivered<'a> {
+    Operation(&'a [u8]),
+    /// That of the append whose head has this index.
+    Annex {
+        head: u32,
+        annex: Annex<'a>,
+    },
+}
+
+impl Delivered<'_> {
+    /// How many operations it has, at consecutive indexes.
+    pub fn count(self) -> u32 {
+        match self {
+            Delivered::Operation(_) => 1,
+            Delivered::Annex { annex, .. } => annex.compressed.map_or(0, |it| it.count),
+        }
+    }
+}
+
 /// A decree as a learner has executed it.
 #[derive(Clone, Debug)]
 pub struct ExecutedDecree {
@@ -107,7 +140,41 @@ pub struct ExecutedDecree {
 
 impl ExecutedDecree {
     /// Calls `each` with the index, the client and the bytes of all that the state machine got.
-    pub fn operations(&self, each: impl FnMut(u32, ClientId, &[u8])) {
-        self.note.operations_in(&self.batch, each);
+    /// Panics if the note counts a malformed batch as appended, which no correct learner does.
+    pub fn operations(&self, mut each: impl FnMut(u32, ClientId, &[u8])) {
+        let mut buffer = Vec::new();
+        self.note.walk(&self.batch, |first, client, delivered| {
+            let compressed = match delivered {
+                Delivered::Operation(operation) => return each(first, client, operation),
+                Delivered::Annex { annex, .. } => annex.compressed,
+            };
+            if let Some(compressed) = compressed {
+                let content = compressed.decompress(&mut buffer);
+                let members = content.expect("the learners have checked it").members;
+                for (index, operation) in (first..).zip(operations_in(members)) {
+                    each(index, client, operation);
+                }
+            }
+        });
+    }
+
+    /// The indexes of its operations, ascending.
+    pub(crate) fn indexes(&self) -> Vec<u32> {
+        let mut all = Vec::new();
+        self.note.walk(&self.batch, |index, _, delivered| {
+            all.extend(index..index + delivered.count());
+        });
+        all
+    }
+
+    /// The length of what its compressed batches unpack to.
+    pub(crate) fn compressed_content_bytes(&self) -> usize {
+        let mut bytes = 0;
+        self.note.walk(&self.batch, |_, _, delivered| {
+            if let Delivered::Annex { annex, .. } = delivered {
+                bytes += annex.compressed.map_or(0, |it| it.content_bytes);
+            }
+        });
+        bytes
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
 use crate::execution::history::History;
 use crate::execution::members::Members;
+use crate::execution::offsets::Offsets;
 use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
 use crate::execution::retention::{self, RetentionFrame, RetentionTable};
 use crate::execution::settings::AgreedSettings;
@@ -43,6 +44,7 @@ pub struct OpenTransactions {
     pub(super) loaded_settings: AgreedSettings,
     pub(super) loaded_members: Members,
     pub(super) loaded_history: History,
+    pub(super) loaded_offsets: Offsets,
 }
 
 /// The open transactions after one decree.
@@ -142,6 +144,7 @@ impl OpenTransactions {
                 Some(TableFrame::Grace(id, grace)) => {
                     self.loaded_retention.graces.insert(id, grace);
                 }
+                Some(TableFrame::Offsets(offsets)) => self.loaded_offsets = offsets,
                 None => {}
             }
             return Ok(());

@@ -15,6 +15,7 @@ use super::history::History;
 use super::link::{Link, Summary};
 use super::members::Members;
 use super::notes::{Assembled, ExecutedDecree, Note};
+use super::offsets::Offsets;
 use super::retention::RetentionTable;
 use super::retention::weight::{Tally, Weight};
 use super::settings::AgreedSettings;
@@ -45,6 +46,8 @@ pub struct RecentDecrees {
     /// What that decree has changed.
     pub(crate) changed: ChangedKeys,
     pub(crate) tally: Tally,
+    /// The count after that decree. None before protocol version 5.
+    pub(crate) offsets: Option<Offsets>,
 }
 
 /// The end of the other threads.
@@ -77,6 +80,8 @@ pub struct Recent {
     pub executed: u64,
     /// Those of that decree.
     pub(crate) results: Option<Digest>,
+    /// The count after that decree.
+    pub(crate) offsets: Offsets,
     /// The decree of the state with which execution began.
     pub(crate) resumed: u64,
     /// The newest decree of the states that snapshots have replaced.
@@ -122,6 +127,7 @@ impl RecentDecrees {
         let mut recent = self.shared.lock();
         recent.decrees.clear();
         recent.results = None;
+        recent.offsets = self.offsets.take().unwrap_or_default();
         recent.replaced = recent.replaced.max(recent.executed);
         (recent.bytes, recent.executed, recent.resumed) = (0, decree.0, decree.0);
         recent.clients = Arc::clone(clients);
@@ -198,6 +204,9 @@ impl RecentDecrees {
         });
         let (results, mut recent) = (linked.unwrap_or(outcome), self.shared.lock());
         (recent.executed, recent.results) = (decree.0, Some(results));
+        if let Some(offsets) = self.offsets.take() {
+            recent.offsets = offsets;
+        }
         if !Arc::ptr_eq(&recent.clients, clients) {
             recent.clients = Arc::clone(clients);
         }

@@ -10,4 +10,8 @@ pub const REPAIR_BYTES_PER_S_MIN: u64 = 100_000;
 pub struct AgreedSettings {
     /// The most that each node fetches for its repair. None is no bound.
     pub repair_bytes_per_s: Option<u64>,
+    /// Whether learners take compressed batches.
+    pub has_compression: bool,
+    /// The longest operation, with its key and headers. None leaves only the limits of the cluster file.
+    pub operation_bytes_max: Option<u64>,
 }

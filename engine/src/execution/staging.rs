@@ -68,6 +68,7 @@ impl<'a> Staged<'a> {
                 Some(self.set_client(entry, !rights.no_order)?)
             }
             Edit::SetQuota { bytes: Some(0), .. }
+            | Edit::SetOperationLimit { bytes: Some(0) }
             | Edit::SetRepairRate {
                 bytes_per_s: Some(..REPAIR_BYTES_PER_S_MIN),
             } => {
@@ -78,7 +79,9 @@ impl<'a> Staged<'a> {
                 self.check_may_restrict(*client, bytes.is_some())?;
                 Some(*client)
             }
-            Edit::SetRepairRate { .. } => None,
+            Edit::SetRepairRate { .. }
+            | Edit::SetCompression { .. }
+            | Edit::SetOperationLimit { .. } => None,
             Edit::AddMember { name } => self.add_member(name).map(|()| None)?,
             Edit::AssignClient { client, owner } => {
                 self.assign(*client, owner).map(|()| Some(*client))?

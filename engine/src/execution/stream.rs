@@ -144,7 +144,7 @@ impl PageQuestion {
             if one.note.decree > self.until || work > PAGE_WORK_BYTES {
                 break;
             }
-            work += one.note.length + bytes_beside_body(&one.note);
+            work += one.note.length + bytes_beside_body(&one.note) + one.compressed_content_bytes();
             let room = bytes_max - page.bytes.len();
             // `rest` counts the bytes of this decree from the offset on.
             let (mut skip, mut rest) = (page.next.offset, 0);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::Entry;
 use super::members::MembersFrame;
+use super::offsets::Offsets;
 use super::retention::grace::Grace;
 use super::retention::wire::ConsumerId;
 use super::settings::AgreedSettings;
@@ -31,6 +32,7 @@ pub(super) enum TableFrame {
     Members(MembersFrame),
     History(Arc<Entry>),
     Grace(ConsumerId, Grace),
+    Offsets(Offsets),
 }
 
 impl TableFrame {
@@ -42,7 +44,7 @@ impl TableFrame {
     /// Reads what follows the prefix. Returns None for a table of a later protocol version. Only
     /// clients get that far, and they need no tables: nodes and mirrors refuse the version.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<TableFrame>> {
-        const KNOWN_TABLES: u8 = 5;
+        const KNOWN_TABLES: u8 = 6;
         if bytes.first().is_some_and(|table| *table >= KNOWN_TABLES) {
             return Ok(None);
         }

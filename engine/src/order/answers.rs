@@ -35,17 +35,28 @@ pub fn answer(
     recent: &SharedDecrees,
     saved: &mut impl Saved,
     client: ClientId,
-    question: Question,
+    mut question: Question,
 ) -> Answer {
-    let (executed, oldest, is_withheld) = {
+    let (executed, oldest, mut is_withheld, compressed) = {
         let recent = recent.lock();
         (
             recent.executed,
             recent.oldest(),
             recent.clients.is_order_withheld(client),
+            recent.offsets.compressed.clone(),
         )
     };
     let decree = question.decree;
+    if question.is_of_earlier_reader() {
+        // A later decree than `executed` could have the first compressed batch.
+        let readable_below = if decree < compressed.end {
+            compressed.start
+        } else {
+            executed + 1
+        };
+        question.count = question.count.min(readable_below.saturating_sub(decree));
+        is_withheld |= compressed.contains(&decree);
+    }
     let bytes = match question.topic {
         _ if is_withheld => {
             return Answer {

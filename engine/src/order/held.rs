@@ -32,6 +32,10 @@ pub enum Held {
         has_bodies: bool,
         /// Whether the learner also sends again what it has sent under this id.
         is_anew: bool,
+        /// Whether the asker can read compressed batches. It travels as one more byte, which earlier
+        /// releases neither send nor read.
+        #[serde(skip)]
+        decompresses: bool,
     },
     /// One answer, as soon as a decree after `since` may have changed these keys.
     Change {
@@ -44,6 +48,21 @@ pub enum Held {
 impl Held {
     pub fn to_bytes(&self, id: u64) -> Vec<u8> {
         let head = [&[TAG][..], &id.to_le_bytes(), &[HELD]].concat();
-        prefixed(&head, self)
+        let mut bytes = prefixed(&head, self);
+        if let Held::Decrees {
+            decompresses: true, ..
+        } = self
+        {
+            bytes.push(1);
+        }
+        bytes
+    }
+
+    pub(super) fn from_body(body: &[u8]) -> Option<Held> {
+        let (mut held, rest) = postcard::take_from_bytes(body).ok()?;
+        if let Held::Decrees { decompresses, .. } = &mut held {
+            *decompresses = rest.first() == Some(&1);
+        }
+        Some(held)
     }
 }

@@ -26,6 +26,8 @@ pub enum Inquiry {
     NoLink { node: u16 },
     /// What follows this cursor within its decree: a `RestOfDecree`. Since protocol version 5.
     RestOfDecree { decree: u64, index: u32 },
+    /// The offset of the first operation after this cursor: an `OffsetAfter`. Since protocol version 5.
+    OffsetAfter { decree: u64, index: u32 },
 }
 
 /// What a learner says of its snapshots. It may lie.

@@ -124,6 +124,20 @@ impl Question {
         }
     }
 
+    /// The question for digests of a reader that can read compressed batches. Learners do not use the
+    /// `bytes_max` of this topic, and readers of earlier releases name the largest one.
+    pub fn for_digests(decree: u64) -> Question {
+        Question {
+            bytes_max: PIECE_BYTES_MAX - 1,
+            ..Question::about(Topic::Digests, decree)
+        }
+    }
+
+    /// Whether it comes from a reader that would omit compressed batches in silence.
+    pub(crate) fn is_of_earlier_reader(self) -> bool {
+        self.topic == Topic::Digests && self.bytes_max != Question::for_digests(0).bytes_max
+    }
+
     pub fn to_bytes(self, id: u64) -> Vec<u8> {
         let mut bytes = [&[TAG][..], &id.to_le_bytes(), &[self.topic as u8]].concat();
         bytes.extend(

@@ -14,7 +14,7 @@ use super::digests::DigestSurvey;
 use super::fetcher::{Bounds, Fetcher};
 use super::learner_links::learner_links;
 use super::links::{Links, Progress, Timeout, drive};
-use super::messages::{DECREES_MAX, Question, Topic};
+use super::messages::{DECREES_MAX, Question};
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
 use crate::types::{NodeId, Time};
@@ -252,7 +252,7 @@ impl Reader {
         Question {
             count,
             offset: self.wanted.map_or(0, |wanted| wanted.max(first)),
-            ..Question::about(Topic::Digests, first)
+            ..Question::for_digests(first)
         }
     }
 

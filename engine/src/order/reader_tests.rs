@@ -11,6 +11,7 @@ use crate::execution::link::digest_of_note;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
 use crate::order::links::{Asked, Replier, TIMEOUT_MIN};
+use crate::order::messages::Topic;
 use crate::order::messages::{Answer, Content};
 use crate::order::subscription::View;
 use crate::quorum::FaultModel;

@@ -43,7 +43,7 @@ impl<'a> OrderRequest<'a> {
         let Envelope { id, kind, body } = Envelope::parse(message)?;
         let request = match kind {
             INQUIRY => OrderRequest::Inquiry(postcard::from_bytes(body).ok()?),
-            HELD => OrderRequest::Held(postcard::from_bytes(body).ok()?),
+            HELD => OrderRequest::Held(Held::from_body(body)?),
             DIRECT => OrderRequest::Direct(Piece::from_body(body)?),
             topic => OrderRequest::Question(Question::from_body(topic, body)?),
         };
@@ -124,6 +124,11 @@ mod tests {
             index: 9,
         };
         pin(OrderRequest::Inquiry(rest), "40 05 07 09");
+        let offset = Inquiry::OffsetAfter {
+            decree: 7,
+            index: 9,
+        };
+        pin(OrderRequest::Inquiry(offset), "40 06 07 09");
     }
 
     #[test]
@@ -133,6 +138,7 @@ mod tests {
             below: 300,
             has_bodies: true,
             is_anew: false,
+            decompresses: false,
         };
         let change = Held::Change {
             keys: Keys::new(5, b"ab", true),
@@ -165,7 +171,7 @@ mod tests {
 
     #[test]
     fn kinds_and_variants_without_pinned_bytes_are_refused() {
-        for head in ["06", "42", "ff", "40 06", "41 03", "80 0700000000000000 05"] {
+        for head in ["06", "42", "ff", "40 07", "41 03", "80 0700000000000000 05"] {
             let unknown = message(&format!("{head} {}", "00".repeat(28)));
             assert_eq!(OrderRequest::parse(&unknown), None, "{head}");
         }

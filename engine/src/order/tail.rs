@@ -305,6 +305,7 @@ impl Tail {
                 below: from + window,
                 has_bodies: self.source == Some(node),
                 is_anew,
+                decompresses: true,
             };
             ask(node, question);
         });

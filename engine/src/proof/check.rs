@@ -6,68 +6,27 @@ use std::sync::Arc;
 
 use twostep_crypto::ClusterId;
 use twostep_net::pool::Body;
-use twostep_protocol::__private::{Rule, by_keys};
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{
-    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, read_frame,
+    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, COMPRESSED_BODY, MAGIC, NOTE, SUMMARY, VALUE,
+    read_frame,
 };
 use super::marks::Marks;
+use super::proven::{Proven, ProvenRequest};
 use super::refuted::Refuted;
 use crate::configuration::{Configuration, PROTOCOL_VERSION};
 use crate::discovery::pages::decode_birth;
 use crate::disk::newer;
-use crate::execution::append_batch::BatchHead;
-use crate::execution::notes::Note;
-use crate::message::batch::{Authenticator, Batch, BundleView, Malformed, RequestKind};
-use crate::message::part::{Append, Part};
+use crate::message::batch::{Authenticator, Batch, BundleView, Malformed};
 use crate::node::ClusterFile;
 use crate::node::setup::epochs::is_newer_birth;
 use crate::node::setup::format::is_newer;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::quorum::FaultModel;
-use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Value};
-
-/// What a proof shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Proven {
-    /// The first decree whose requests it has.
-    pub first: Decree,
-    /// The last one.
-    pub last: Decree,
-    /// How many epochs ordered them.
-    pub epochs: u32,
-    /// How many operations and parts of operations they have.
-    pub operations: u64,
-    /// How many of these the learners did not execute.
-    pub not_executed: u64,
-    /// How many decrees do not say what was executed. Those of protocol version 2 cannot, and
-    /// release 0.2.0 writes no marks.
-    pub unmarked: u64,
-}
-
-/// An operation in a proof, or a part of a large one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "the names of the fields say it")]
-pub struct ProvenRequest<'a> {
-    pub decree: Decree,
-    pub index: u32,
-    /// For a client with new keys, this is the id of these keys unless the proof shows that the learners took the request.
-    pub client: ClientId,
-    /// Copies of one request have the same session and seq, and so have the operations of one batch.
-    pub session: SessionId,
-    pub seq: Seq,
-    /// Whether it is a part: `is_last u8 | offset u32 | bytes`.
-    pub is_part: bool,
-    pub operation: &'a [u8],
-    /// False for a repeat, and for what the learners refused. None if the proof does not say it, and for
-    /// a part that is not the last one.
-    pub is_executed: Option<bool>,
-}
+use crate::types::{Decree, Digest, Value};
 
 /// Whether a file with these first bytes is meant as a proof.
 pub fn is_proof(beginning: &[u8]) -> bool {
@@ -128,7 +87,9 @@ fn check_decrees(
                 .try_into()
                 .ok()
                 .map(|value| (Value(Digest(value)), None)),
-            BODY if follows => parse(bytes, epoch).map(|batch| (batch.value(), Some(batch))),
+            BODY | COMPRESSED_BODY if follows => {
+                parse(bytes, epoch).map(|batch| (batch.value(), Some(batch)))
+            }
             _ => None,
         };
         let (value, batch) =
@@ -139,7 +100,7 @@ fn check_decrees(
             if note.is_none() && marks.has_summaries() {
                 return Err(Refuted::Altered("it does not say what was executed"));
             }
-            proven.add(decree, epoch.version(), (&batch, note.as_ref()), &mut each);
+            proven.add(decree, epoch.version(), (batch, note), &mut each)?;
         }
         digest = chain(&epoch.scope(), digest, decree, value);
     };
@@ -221,68 +182,6 @@ fn parse(body: Vec<u8>, epoch: &Configuration) -> Option<Batch> {
         is_bare,
     )
     .ok()
-}
-
-impl Proven {
-    fn add(
-        &mut self,
-        decree: Decree,
-        version: u32,
-        (batch, note): (&Batch, Option<&Note>),
-        each: &mut impl FnMut(ProvenRequest<'_>),
-    ) {
-        if self.last == Decree::NONE {
-            self.first = decree;
-        }
-        self.last = decree;
-        self.unmarked += u64::from(note.is_none());
-        let requests = batch
-            .bundles()
-            .flat_map(|bundle| bundle.requests().map(move |one| (bundle, one)));
-        for ((bundle, request), index) in requests.zip(0..) {
-            let (is_part, operation) = match (request.kind, Append::parse(request.operation)) {
-                (RequestKind::Operation, _) => (false, request.operation),
-                (RequestKind::Part, Some(append)) => (false, append.operation),
-                (RequestKind::Part, None) if BatchHead::of(&request).is_none() => {
-                    (true, request.operation)
-                }
-                _ => continue,
-            };
-            let (session, seq) = (request.session, request.seq);
-            let is_taken = note.is_some_and(|note| note.skipped.binary_search(&index).is_err());
-            // Any keys can name any client. Only the learners say whether these keys were its own.
-            let client = match Rule::Members.holds_in(version) && !is_taken {
-                true => by_keys(bundle).client,
-                false => bundle.client,
-            };
-            let is_executed = note.and_then(|note| match is_part {
-                false => Some(is_taken),
-                true if Part::parse(operation).is_some_and(|part| !part.is_last) => None,
-                true => Some(note.assembled.iter().any(|(last, _)| *last == index)),
-            });
-            // The transactions of a large ABCI block take the places of empty operations.
-            let substitute = note.filter(|_| !is_part).and_then(|note| {
-                let place = note
-                    .assembled
-                    .binary_search_by_key(&index, |one| one.0)
-                    .ok()?;
-                Some(&note.assembled[place].1[..])
-            });
-            let operation = substitute.unwrap_or(operation);
-            self.operations += 1;
-            self.not_executed += u64::from(is_executed == Some(false));
-            each(ProvenRequest {
-                decree,
-                index,
-                client,
-                session,
-                seq,
-                is_part,
-                operation,
-                is_executed,
-            });
-        }
-    }
 }
 
 #[cfg(test)]

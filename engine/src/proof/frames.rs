@@ -16,6 +16,8 @@ pub(super) const BODY: u8 = 5;
 pub(super) const CERTIFICATE: u8 = 6;
 pub(super) const SUMMARY: u8 = 7;
 pub(super) const NOTE: u8 = 8;
+/// A body with a compressed batch. Earlier releases would omit its operations, so they must refuse it.
+pub(super) const COMPRESSED_BODY: u8 = 9;
 /// No body or cluster file is longer.
 const FRAMES: FrameCodec = FrameCodec::plain(64 << 20).with_kind();
 
@@ -28,7 +30,7 @@ pub(super) fn write_frame(out: &mut impl Write, kind: u8, bytes: &[u8]) -> io::R
 pub(super) fn read_frame(input: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut bytes = Vec::new();
     let kind = FRAMES.read(input, &mut bytes)?;
-    if kind > Some(NOTE) {
+    if kind > Some(COMPRESSED_BODY) {
         return Err(newer::error());
     }
     Ok((kind.ok_or(io::ErrorKind::UnexpectedEof)?, bytes))

@@ -1,7 +1,7 @@
 //! Checks the summaries and notes of a proof, which say what was executed.
 
 use super::refuted::Refuted;
-use crate::execution::link::{Summary, digest_of_note};
+use crate::execution::link::{Link, Summary, digest_of_note};
 use crate::execution::notes::Note;
 use crate::message::Certificate;
 use crate::types::{Decree, Digest, Value};
@@ -37,15 +37,19 @@ impl Marks {
         self.note.replace(note).map_or(Ok(()), |_| Err(UNLINKED))
     }
 
-    /// The next decree has this value. Returns its note, if the proof has that.
-    pub fn on_decree(&mut self, decree: Decree, value: Value) -> Result<Option<Note>, Refuted> {
+    /// The next decree has this value. Returns its note and its link, if the proof has them.
+    pub fn on_decree(
+        &mut self,
+        decree: Decree,
+        value: Value,
+    ) -> Result<Option<(Note, Link)>, Refuted> {
         let (summary, note) = (self.summary.take(), self.note.take());
         let fits = |note: &Note| (note.decree, note.value()) == (decree.0, value);
         if summary.is_none() && self.results.is_some() || !note.as_ref().is_none_or(fits) {
             return Err(UNLINKED);
         }
         self.results = summary.and_then(|summary| summary.results());
-        Ok(note)
+        Ok(note.zip(summary.and_then(|summary| summary.link)))
     }
 
     pub fn has_summaries(&self) -> bool {

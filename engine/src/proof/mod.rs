@@ -15,6 +15,7 @@
 //! | begin | `decree u64 \| chain [32]`, before the first value | the chain leads to the certificate |
 //! | value | the digest of a decree outside the range | the same |
 //! | body | a decree of the range, without the authenticators of its clients | its digest is a value |
+//! | compressed body | the same, if the decree has a compressed batch. It needs a note | the same |
 //! | summary | what the results of the next decree cover | they lead to the results that f+1 learners signed |
 //! | note | which requests of the next decree were not executed | its digest is in the summary |
 //! | certificate | a checkpoint at the last decree | the signatures of its epoch's learners |
@@ -26,9 +27,11 @@
 mod check;
 mod frames;
 mod marks;
+mod proven;
 mod refuted;
 pub(crate) mod write;
 
-pub use self::check::{Proven, ProvenRequest, check, is_proof};
+pub use self::check::{check, is_proof};
+pub use self::proven::{Proven, ProvenRequest};
 pub use self::refuted::Refuted;
 pub use self::write::{ProofError, write};

@@ -8,7 +8,8 @@ use twostep_protocol::__private::Rule;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{
-    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, bare_body, write_frame,
+    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, COMPRESSED_BODY, MAGIC, NOTE, SUMMARY, VALUE,
+    bare_body, write_frame,
 };
 use super::marks::signed_results;
 use crate::client::order_links::OrderLinks;
@@ -56,6 +57,10 @@ pub enum ProofError {
         "too few learners agree on the results of decree {0}; begin after it, or see `twostep status --dir NODE-FOLDER`"
     )]
     Unlinked(Decree),
+    #[error(
+        "decree {0} has a compressed batch, which a proof can only show with its marks; write the usual form"
+    )]
+    Compressed(Decree),
     #[error("cannot write the proof: {0}")]
     Io(#[from] io::Error),
 }
@@ -201,7 +206,12 @@ pub async fn write_proof(
                 }
             }
             if (first..=until).contains(&decree) {
-                write_frame(out, BODY, &bare_body(&one.batch))?;
+                let kind = match (one.compressed_content_bytes(), form) {
+                    (0, _) => BODY,
+                    (_, ProofForm::Marked) => COMPRESSED_BODY,
+                    (_, ProofForm::Unmarked) => return Err(ProofError::Compressed(decree)),
+                };
+                write_frame(out, kind, &bare_body(&one.batch))?;
             } else {
                 write_frame(out, VALUE, &one.note.value)?;
             }

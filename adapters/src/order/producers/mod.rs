@@ -10,11 +10,13 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::producers::{Form, NamedAppend, Names, Produced, ProducerState};
+use twostep_engine::__private::records::Content;
 use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 
 use self::target::{Name, append_head, check_no_parameters};
@@ -111,9 +113,11 @@ async fn open(
     check_change(&request, body).await?;
     let _passed_on = pass_on(&request)?;
     let opened = Names::of(&order.sessions).open(&name).await?;
-    Ok(Json(
-        json!({"generation": opened.generation.to_string(), "next": opened.next}),
-    ))
+    let mut answer = json!({"generation": opened.generation.to_string(), "next": opened.next});
+    if !opened.opening.mark.is_empty() {
+        answer["mark_base64"] = BASE64_STANDARD.encode(opened.opening.mark).into();
+    }
+    Ok(Json(answer))
 }
 
 /// The answer has the state from a read just before. Only the deletion tells whether the name existed.
@@ -144,14 +148,17 @@ async fn append(
 ) -> Result<Json<WithNext<Place>>, Failure> {
     let appended = async {
         check_headers(&request)?;
-        let head = append_head(&name, &request.uri, Form::Single)?;
-        let bytes_max = bytes_max(&order, &name).saturating_sub(BatchHead::MEMBER_BYTES);
+        let (head, mark) = append_head(&name, &request.uri, Form::Single)?;
+        let bytes_max =
+            bytes_max(&order, &name).saturating_sub(BatchHead::MEMBER_BYTES + mark.len());
         let operation = read(body, bytes_max).await?;
-        let operation = operation.ok_or(ProducerError::TooLarge(bytes_max))?;
-        let produced = produce(&order, &request, head, &[operation]).await?;
+        let operation = [operation.ok_or(ProducerError::TooLarge(bytes_max))?];
+        let mut content = Content::of_operations(&operation);
+        content.mark = &mark;
+        let produced = produce(&order, &request, head, &content).await?;
         let answer = Place {
             repeat: produced.is_repeat,
-            ..Place::new(produced.first, produced.reply)
+            ..Place::new(produced.first, produced.offset, produced.reply)
         };
         Ok(Json(WithNext {
             answer,
@@ -169,19 +176,19 @@ async fn append_batch(
 ) -> Result<Json<WithNext<Places>>, Failure> {
     let appended = async {
         check_headers(&request)?;
-        let head = append_head(&name, &request.uri, Form::Batch)?;
+        let (head, mark) = append_head(&name, &request.uri, Form::Batch)?;
         let bytes_max = bytes_max(&order, &name);
-        let operations = read_batch(body, bytes_max).await?;
-        check_size(&operations, bytes_max).map_err(Problem::from)?;
-        let produced = produce(&order, &request, head, &operations).await?;
-        let mut last = produced.first;
-        last.index += u32::try_from(operations.len() - 1).expect("they fit a request");
-        let answer = Places {
-            count: operations.len(),
-            first: produced.first.to_string(),
-            last: last.to_string(),
-            repeat: produced.is_repeat,
-        };
+        let records = read_batch(body, bytes_max).await?;
+        let mut content = Content::of_records(&records);
+        content.mark = &mark;
+        check_size(&content, bytes_max).map_err(Problem::from)?;
+        let produced = produce(&order, &request, head, &content).await?;
+        let answer = Places::new(
+            produced.first,
+            produced.offset,
+            records.len(),
+            produced.is_repeat,
+        );
         Ok(Json(WithNext {
             answer,
             next: produced.next,
@@ -194,11 +201,11 @@ async fn produce(
     order: &Order,
     request: &Parts,
     head: NamedAppend<'_>,
-    operations: &[Vec<u8>],
+    content: &Content<'_>,
 ) -> Result<Produced, Failure> {
     let began = Instant::now();
     let _passed_on = pass_on(request)?;
-    let ended = order.sequencer.append(head, operations).await;
+    let ended = order.sequencer.append(head, content).await;
     let produced = ended.ok_or_else(Problem::ending)?;
     let produced = produced.map_err(|error| Failure::from(error).explained(&order.sessions))?;
     count(
@@ -207,7 +214,7 @@ async fn produce(
         if produced.is_repeat {
             0
         } else {
-            operations.len()
+            content.count()
         },
     );
     Ok(produced)
@@ -225,14 +232,10 @@ fn bytes_max(order: &Order, name: &str) -> usize {
     NamedAppend::bytes_max(name, order.sessions.client().request_bytes_max())
 }
 
-fn check_size(operations: &[Vec<u8>], bytes_max: usize) -> Result<(), BatchError> {
-    let bytes: usize = operations
-        .iter()
-        .map(|one| BatchHead::MEMBER_BYTES + one.len())
-        .sum();
-    match operations.len() {
+fn check_size(content: &Content<'_>, bytes_max: usize) -> Result<(), BatchError> {
+    match content.count() {
         0 => Err(BatchError::Empty),
-        1..=BatchHead::MEMBERS_MAX if bytes <= bytes_max => Ok(()),
+        _ if content.fits(bytes_max) => Ok(()),
         _ => Err(BatchError::TooLarge(bytes_max)),
     }
 }

@@ -1,9 +1,11 @@
-//! The name, generation and sequence in the URL of a request.
+//! The name, generation, sequence and mark in the URL of a request.
 
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use twostep_engine::__private::producers::{Form, Generation, NamedAppend, is_valid_name};
+use twostep_engine::__private::records::MARK_BYTES_MAX;
 use twostep_engine::ProducerError;
 
 use crate::order::problem::Problem;
@@ -33,17 +35,24 @@ pub(crate) async fn name_in_path(request: &mut Parts) -> Result<Option<String>, 
     Ok(name.map(|name| name.0).filter(|name| is_valid_name(name)))
 }
 
+/// Also returns the mark, which is empty without one.
 pub(super) fn append_head<'a>(
     name: &'a str,
     uri: &Uri,
     form: Form,
-) -> Result<NamedAppend<'a>, Problem> {
-    let (mut generation, mut sequence) = (None, None);
+) -> Result<(NamedAppend<'a>, Vec<u8>), Problem> {
+    let (mut generation, mut sequence, mut mark) = (None, None, None);
     for (parameter, value) in parameters(uri)? {
         let slot = match &parameter[..] {
             "generation" => &mut generation,
             "sequence" => &mut sequence,
-            _ => return Err(unknown(&parameter, "`generation` and `sequence`")),
+            "mark_base64" => &mut mark,
+            _ => {
+                return Err(unknown(
+                    &parameter,
+                    "`generation` and `sequence`, and perhaps `mark_base64`",
+                ));
+            }
         };
         if slot.replace(value).is_some() {
             return Err(Problem::bad(format!(
@@ -60,11 +69,27 @@ pub(super) fn append_head<'a>(
     let sequence = sequence.parse().ok().filter(|_| !sequence.starts_with('+'));
     let sequence = sequence
         .ok_or_else(|| Problem::bad("sequence: expected a whole number from 0 to 2^64 - 1"))?;
-    Ok(NamedAppend {
+    let head = NamedAppend {
         name,
         generation,
         sequence,
         form,
+    };
+    Ok((head, decoded_mark(&mark.unwrap_or_default())?))
+}
+
+/// Takes both alphabets of Base64. In a URL, a `+` becomes a space unless it is escaped.
+fn decoded_mark(text: &str) -> Result<Vec<u8>, Problem> {
+    let text = text
+        .trim_end_matches('=')
+        .replace([' ', '-'], "+")
+        .replace('_', "/");
+    let mark = BASE64_STANDARD_NO_PAD.decode(text).ok();
+    let mark = mark.filter(|mark| mark.len() <= MARK_BYTES_MAX);
+    mark.ok_or_else(|| {
+        Problem::bad(format!(
+            "mark_base64: expected Base64 of at most {MARK_BYTES_MAX} bytes"
+        ))
     })
 }
 

@@ -17,6 +17,7 @@ use futures_util::future::{Either, select};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use twostep_engine::__private::producers::{Generation, NamedAppend, Names, Produced};
+use twostep_engine::__private::records::Content;
 use twostep_engine::{Freshness, ProducerError, SessionPool};
 
 use self::lane::{Lane, Step, Ticket};
@@ -61,10 +62,10 @@ impl Sequencer {
     pub async fn append(
         &self,
         head: NamedAppend<'_>,
-        operations: &[Vec<u8>],
+        content: &Content<'_>,
     ) -> Option<Result<Produced, ProducerError>> {
         let deadline = Instant::from_std(self.sessions.deadline());
-        let mut pending = self.enter(head, operations.len());
+        let mut pending = self.enter(head, content.count());
         let mut is_in_flight = pending.ticket.tries > 0;
         loop {
             if !is_in_flight
@@ -72,7 +73,7 @@ impl Sequencer {
             {
                 return Some(Err(refusal));
             }
-            let ended = Names::of(&self.sessions).append(head, operations).await;
+            let ended = Names::of(&self.sessions).append(head, content).await;
             pending.on_answer(&ended);
             if !matches!(ended, Err(ProducerError::Gap { .. })) {
                 return Some(ended);

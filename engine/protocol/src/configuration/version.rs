@@ -120,6 +120,8 @@ rules! {
     Erasure = 5,
     /// Members own clients, a client may get new keys, and learners keep a history of changes.
     Members = 5,
+    /// Learners count offsets, and take appends with keys, headers, marks and compression.
+    Records = 5,
 }
 
 /// An epoch needs a newer program.

@@ -11,6 +11,7 @@ pub(crate) mod pages;
 pub(crate) mod position;
 pub(crate) mod requests;
 
+use futures_util::future::try_join;
 use twostep_protocol::__private::Rule;
 
 pub use self::error::ConsumerError;
@@ -19,8 +20,8 @@ pub use self::position::{ConsumerPosition, OrderEnds};
 use self::requests::{call, check_rule, check_version, in_time, read_state};
 use super::cursor::Cursor;
 use super::follow_error::FollowError;
-use super::follower::StreamStart;
 use super::pool::SessionPool;
+use super::streams::offsets::offset_after;
 use crate::execution::producers::wire::{Place, is_valid_name};
 use crate::execution::retention::wire::{
     ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest,
@@ -171,15 +172,19 @@ impl SessionPool {
             oldest = oldest.with_last_operation(last);
             oldest
         };
-        Ok(OrderEnds { oldest, newest })
+        let both = try_join(offset_after(client, oldest), offset_after(client, newest));
+        let (oldest_offset, next_offset) = in_time(self, both).await??;
+        Ok(OrderEnds {
+            oldest,
+            newest,
+            oldest_offset,
+            next_offset,
+        })
     }
 
     async fn last_index(&self, decree: Decree) -> Result<u32, FollowError> {
-        let start = StreamStart::At(decree);
-        let mut follower = self.client().begin_following(start, None, decree).await?;
-        let mut last = Cursor::END;
-        follower.read().await?[0].operations(|index, _, _| last = index);
-        Ok(last)
+        let indexes = self.client().indexes_of(decree).await?;
+        Ok(indexes.last().copied().unwrap_or(Cursor::END))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Reads the list of consumers a page at a time, so that its reader decides what to keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use twostep_protocol::__private::Rule;
 
 use super::error::ConsumerError;
@@ -12,9 +13,13 @@ use crate::client::cursor::Cursor;
 use crate::client::facade::Client;
 use crate::client::follow_error::FollowError;
 use crate::client::pool::SessionPool;
+use crate::execution::offsets::OffsetAfter;
 use crate::execution::producers::wire::Place;
 use crate::execution::retention::wire::{ConsumerId, RetentionAnswer, RetentionRequest};
 use crate::types::{ClientId, Decree};
+
+/// A learner takes 32 questions of one client at a time, and followers need some of them.
+const INQUIRIES_MAX: usize = 16;
 
 /// The pool's timeout applies to each page, because a full list needs 512 round trips.
 #[derive(Debug)]
@@ -59,6 +64,9 @@ impl<'a> ConsumerPages<'a> {
             let owner = self.names.owner(ClientId(state.id.client)).cloned();
             positions.push(ConsumerPosition::new(self.pool.client(), state, owner));
         }
+        if Rule::Records.holds_in(self.pool.client().version()) {
+            in_time(self.pool, add_offsets(self.pool.client(), &mut positions)).await??;
+        }
         self.after = last;
         Ok(Some(positions))
     }
@@ -79,6 +87,38 @@ impl<'a> ConsumerPages<'a> {
         }
         Ok(!self.is_kept[&place.index])
     }
+}
+
+/// The table knows only cursors, so this asks the learners once for each place.
+async fn add_offsets(client: &Client, page: &mut [ConsumerPosition]) -> Result<(), FollowError> {
+    let newest = client.newest_decree().await?;
+    let end = Place {
+        decree: newest.0,
+        index: Cursor::END,
+    };
+    let kept = page.iter().filter(|it| !it.state.is_overrun);
+    let mut places = BTreeSet::from_iter(kept.map(|it| it.state.place));
+    places.insert(end);
+    let places = Vec::from_iter(places);
+    let mut found = BTreeMap::new();
+    for some in places.chunks(INQUIRIES_MAX) {
+        let each = some
+            .iter()
+            .map(|it| client.offset_after(Decree(it.decree), it.index));
+        found.extend(some.iter().copied().zip(try_join_all(each).await?));
+    }
+    let Some(OffsetAfter {
+        offset: Some(next),
+        scale,
+    }) = found[&end].clone()
+    else {
+        return Ok(());
+    };
+    for one in page.iter_mut().filter(|it| !it.state.is_overrun) {
+        one.offset = found[&one.state.place].as_ref().and_then(|it| it.offset);
+        one.lag_operations = one.offset.map(|offset| scale.operations_in(offset..next));
+    }
+    Ok(())
 }
 
 /// The first place from which the learners let a follower continue.

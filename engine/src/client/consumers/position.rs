@@ -20,6 +20,8 @@ pub struct ConsumerPosition {
     digest_cursor: Option<Cursor>,
     lag: Duration,
     owner: Option<Owner>,
+    pub(super) offset: Option<u64>,
+    pub(super) lag_operations: Option<u64>,
 }
 
 impl ConsumerPosition {
@@ -37,6 +39,8 @@ impl ConsumerPosition {
             lag: since.map_or(Duration::ZERO, |since| now.saturating_sub(since)),
             state,
             owner,
+            offset: None,
+            lag_operations: None,
         }
     }
 
@@ -65,7 +69,18 @@ impl ConsumerPosition {
         self.state.lag_decrees
     }
 
-    /// About the age of the next decree with an operation, by this machine's clock.
+    /// The offset of the next operation that it needs. None if that is from before protocol version 5,
+    /// or gone.
+    pub fn offset(&self) -> Option<u64> {
+        self.offset
+    }
+
+    /// How many operations follow its cursor. None if it has no [`offset`](Self::offset).
+    pub fn lag_operations(&self) -> Option<u64> {
+        self.lag_operations
+    }
+
+    /// About the age of the next operation, by this machine's clock.
     pub fn lag(&self) -> Duration {
         self.lag
     }
@@ -94,6 +109,8 @@ pub fn consumer_json(one: &ConsumerPosition) -> Value {
         "name": one.name(),
         "cursor": one.cursor().to_string(),
         "lag_decrees": one.lag_decrees(),
+        "offset": one.offset().map(|offset| offset.to_string()),
+        "lag_operations": one.lag_operations(),
         "lag_seconds": one.lag().as_secs(),
         "held_bytes": one.held_bytes(),
         "is_overrun": one.is_overrun(),
@@ -120,6 +137,8 @@ pub fn consumer_owner(one: &ConsumerPosition) -> Option<&Owner> {
 pub struct OrderEnds {
     pub(super) oldest: Cursor,
     pub(super) newest: Cursor,
+    pub(super) oldest_offset: Option<u64>,
+    pub(super) next_offset: Option<u64>,
 }
 
 impl OrderEnds {
@@ -131,5 +150,16 @@ impl OrderEnds {
     /// No operation that was acknowledged before the request follows this cursor.
     pub fn newest(&self) -> Cursor {
         self.newest
+    }
+
+    /// The offset that follows [`oldest`](Self::oldest). None while decrees from before protocol
+    /// version 5 are kept.
+    pub fn oldest_offset(&self) -> Option<u64> {
+        self.oldest_offset
+    }
+
+    /// The offset that follows [`newest`](Self::newest). None before protocol version 5.
+    pub fn next_offset(&self) -> Option<u64> {
+        self.next_offset
     }
 }

@@ -55,7 +55,7 @@ use super::dates::Dates;
 use super::hurry::Hurry;
 use super::matching::Matching;
 use super::receipts::Receipts;
-use super::sender::Sender;
+use super::sender::{Sender, fits_with_annex};
 use super::session::{Session, State};
 use super::setup::{ClientSetup, ClientTuning};
 use super::{CallRefused, ClientEffects, SessionHandle};
@@ -536,7 +536,7 @@ impl ClientCore {
             State::Lapsed(_) => return Err(CallRefused::SessionLapsed),
             State::Closed => return Err(CallRefused::Closed),
         }
-        if found > limit {
+        if found > limit && !fits_with_annex(kind, operation, limit) {
             return Err(CallRefused::TooLarge { found, limit });
         }
         let place = take(session)?;

@@ -9,6 +9,7 @@ use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
 use crate::client::session::Session;
 use crate::client::{CallRefused, ClientEffects, SessionHandle};
+use crate::execution::append_batch::ANNEX_ROOM_BYTES;
 use crate::message::batch::{RequestKind, request_bytes};
 use crate::types::{NodeId, NodeSet, Time};
 
@@ -117,7 +118,7 @@ impl ClientCore {
         now: Time,
     ) -> Result<(), CallRefused> {
         assert!(
-            call.len() <= self.request_bytes_max,
+            call.len() <= self.request_bytes_max + ANNEX_ROOM_BYTES,
             "this limit only grows"
         );
         let place = self.place_call(handle, RequestKind::Admin, &[], Session::take_next)?;

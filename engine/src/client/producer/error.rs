@@ -2,10 +2,12 @@
 
 use thiserror::Error;
 
+use crate::client::appending::{NEEDS_COMPRESSION, NEEDS_RECORDS, above_limit};
 use crate::client::pool::{PoolError, QUOTA_FULL, Unappended};
 use crate::client::service::{CallError, SessionError};
 use crate::client::{OpenError, Rejection};
 use crate::execution::producers::wire::Refusal;
+use crate::execution::records::answer::Flaw;
 
 /// Why a producer did not open, or an operation has no place. After all errors but
 /// [`Unknown`](Self::Unknown) and [`FencedInDoubt`](Self::FencedInDoubt), this
@@ -43,7 +45,7 @@ pub enum ProducerError {
     BadName,
     /// The client cannot have another name.
     #[error(
-        "too many producer names: a client can have 4,096, or 8 once all clients have 65,536; delete one with DELETE /order/producers/NAME"
+        "too many producer names: a client can have 4,096, or 8 once all clients have 65,536; delete one with `twostep producers delete NAME`, or with DELETE /order/producers/NAME"
     )]
     TooManyNames,
     /// The operation exceeds this many bytes.
@@ -66,6 +68,18 @@ pub enum ProducerError {
     /// sequence.
     #[error("{QUOTA_FULL}")]
     Quota,
+    /// The cluster has an earlier protocol version.
+    #[error("{NEEDS_RECORDS}")]
+    RecordsUnsupported,
+    /// The operation with its key and headers exceeds this many bytes, which admins have set.
+    #[error("{}", above_limit(*.0))]
+    OperationTooLarge(usize),
+    /// The batch has more than 65,532 operations, and compression is off.
+    #[error("{NEEDS_COMPRESSION}")]
+    NeedsCompression,
+    /// The mark is too long.
+    #[error("a mark has at most 128 bytes")]
+    BadMark,
 }
 
 impl ProducerError {
@@ -79,6 +93,12 @@ impl ProducerError {
             Refusal::Forbidden => ProducerError::Forbidden,
             Refusal::Quota => ProducerError::Quota,
             Refusal::Malformed => ProducerError::BadName,
+            // This library writes no such batch, so the nodes must be of another kind.
+            Refusal::Flawed(Flaw::Malformed) => ProducerError::RecordsUnsupported,
+            Refusal::Flawed(Flaw::Compressed) => ProducerError::NeedsCompression,
+            Refusal::Flawed(Flaw::TooLarge { bytes_max }) => {
+                ProducerError::OperationTooLarge(usize::try_from(bytes_max).unwrap_or(usize::MAX))
+            }
         }
     }
 

@@ -6,12 +6,15 @@ pub(crate) mod names;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::coop::unconstrained;
+use twostep_protocol::__private::Rule;
 
 pub use self::error::ProducerError;
 use self::names::{Names, Opened};
+use super::backlog::Queued;
 use super::cursor::Cursor;
+use super::epochs::Cluster;
 use super::facade::{Client, Quota, Session};
 use super::fates::AwaitedFate;
 use super::pipeline::{Fate, REFUSED_SESSIONS_MAX};
@@ -20,11 +23,13 @@ use super::pool::PoolError;
 use super::service::{CallError, SessionError};
 use crate::execution::append_batch::BatchHead;
 use crate::execution::producers::wire::{NamedAppend, is_valid_name};
+use crate::execution::records::annex::MARK_BYTES_MAX;
+use crate::execution::records::record::Record;
 use crate::types::Decree;
 
 /// Appends operations under a name. The order holds a prefix of what it has sent, each operation once.
 ///
-/// It batches by itself, keeps several batches in flight, and retries until it is fenced or dropped.
+/// It batches by itself, compresses if the cluster allows it, keeps several batches in flight, and retries until it is fenced or dropped.
 /// The thread of its [`Client`] does that work, so nobody has to poll the [`Delivery`] futures.
 /// Call [`flush`](Self::flush) before you drop the producer or its client.
 ///
@@ -45,7 +50,12 @@ pub struct Producer {
     /// Callers get it in the order of their arrival, and keep it while they wait for capacity.
     turn: Mutex<()>,
     quota: Quota,
+    /// What fits into a batch, and what admins had set when the name was opened.
     operation_bytes_max: usize,
+    record_bytes_max: usize,
+    mark: Vec<u8>,
+    /// Tells whether the cluster has reached protocol version 5.
+    clusters: watch::Receiver<Cluster>,
     /// Names the cluster for the cursors of all operations.
     any_cursor: Cursor,
 }
@@ -90,7 +100,12 @@ impl Client {
         };
         let any_cursor = self.cursor(session.id().decree, 0);
         let pipeline = session
-            .into_pipeline(name, opened.generation, opened.next)
+            .into_pipeline(
+                name,
+                opened.generation,
+                opened.next,
+                opened.opening.may_compress,
+            )
             .await;
         let bytes_max = NamedAppend::bytes_max(name, self.request_bytes_max());
         Ok(Producer {
@@ -98,6 +113,10 @@ impl Client {
             turn: Mutex::new(()),
             quota: self.quota.clone(),
             operation_bytes_max: bytes_max.saturating_sub(BatchHead::MEMBER_BYTES),
+            record_bytes_max: (opened.opening.operation_bytes_max)
+                .map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX)),
+            mark: opened.opening.mark,
+            clusters: self.clusters.clone(),
             any_cursor,
         })
     }
@@ -118,7 +137,12 @@ impl Producer {
 
     /// The longest operation that [`send`](Self::send) takes.
     pub fn operation_bytes_max(&self) -> usize {
-        self.operation_bytes_max
+        self.operation_bytes_max.min(self.record_bytes_max)
+    }
+
+    /// The mark that the name's last operation had when this producer opened it. None if it had none.
+    pub fn mark(&self) -> Option<&[u8]> {
+        Some(&self.mark[..]).filter(|mark| !mark.is_empty())
     }
 
     /// Queues an operation, and returns the future of its cursor. It waits while the producers of
@@ -126,14 +150,56 @@ impl Producer {
     /// polls.
     ///
     /// # Errors
-    /// This operation was not queued. The producer continues after [`ProducerError::TooLarge`], and
-    /// has ended after any other error.
+    /// This operation was not queued. The producer continues if the error is about this operation:
+    /// `TooLarge`, `OperationTooLarge`, `BadMark` or `RecordsUnsupported`. After any other one it has ended.
     ///
     /// # Cancel safety
     /// A dropped call has queued nothing, and loses its place in line.
     pub async fn send(&self, operation: impl AsRef<[u8]>) -> Result<Delivery, ProducerError> {
-        let operation = operation.as_ref();
-        if operation.len() > self.operation_bytes_max {
+        self.queue(Queued::of_operation(operation.as_ref())).await
+    }
+
+    /// As [`send`](Self::send), for an operation with a key, headers or a null value. Those need
+    /// protocol version 5.
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send).
+    ///
+    /// # Cancel safety
+    /// A dropped call has queued nothing, and loses its place in line.
+    pub async fn send_record(&self, record: &Record) -> Result<Delivery, ProducerError> {
+        self.send_marked(record, &[]).await
+    }
+
+    /// The same with a mark of up to 128 bytes, such as the position in a source after this record. While
+    /// the record is the name's last one, the next holder gets that [`mark`](Self::mark). An empty mark is none.
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send).
+    ///
+    /// # Cancel safety
+    /// A dropped call has queued nothing, and loses its place in line.
+    pub async fn send_marked(
+        &self,
+        record: &Record,
+        mark: &[u8],
+    ) -> Result<Delivery, ProducerError> {
+        if mark.len() > MARK_BYTES_MAX {
+            return Err(ProducerError::BadMark);
+        }
+        let queued = Queued::of_record(record, mark);
+        let version = || self.clusters.borrow().configuration.version();
+        if !queued.is_plain() && !Rule::Records.holds_in(version()) {
+            return Err(ProducerError::RecordsUnsupported);
+        }
+        self.queue(queued).await
+    }
+
+    async fn queue(&self, queued: Queued<'_>) -> Result<Delivery, ProducerError> {
+        if queued.record_bytes() > self.record_bytes_max {
+            return Err(ProducerError::OperationTooLarge(self.record_bytes_max));
+        }
+        if queued.bytes() > self.operation_bytes_max {
             return Err(ProducerError::TooLarge(self.operation_bytes_max));
         }
         let _turn = match self.turn.try_lock() {
@@ -144,8 +210,8 @@ impl Producer {
         if self.quota.withholds().await {
             self.pipeline.end_at_quota();
         }
-        let reserved = self.pipeline.reserve(operation.len()).await;
-        match self.pipeline.push(operation, reserved) {
+        let reserved = self.pipeline.reserve(queued.bytes()).await;
+        match self.pipeline.push(&queued, reserved) {
             Ok(fate) => Ok(Delivery {
                 fate,
                 any_cursor: self.any_cursor,
@@ -170,6 +236,14 @@ impl Producer {
             Some(failure) => cursor_of(failure, self.any_cursor).map(drop),
             None => Ok(()),
         }
+    }
+}
+
+impl Delivery {
+    /// The operation's offset, once this future has returned its cursor. Await `&mut delivery` to ask
+    /// afterwards. None before protocol version 5, and on an ABCI chain.
+    pub fn offset(&self) -> Option<u64> {
+        self.fate.offset()
     }
 }
 

@@ -9,11 +9,15 @@ use crate::client::cursor::Cursor;
 use crate::client::facade::{Client, Session};
 use crate::client::pool::{PoolError, SessionPool, time_left};
 use crate::client::reads::Freshness;
+use crate::client::records::content::Content;
+use crate::client::records::draft::{Draft, Head};
 use crate::client::service::{CallError, CallKind, Committed};
-use crate::execution::append_batch::BatchHead;
 use crate::execution::producers::wire::{
     Generation, NamedAppend, ProducerAnswer, ProducerRequest, ProducerState, is_valid_name,
 };
+use crate::execution::records::annex::MARK_BYTES_MAX;
+use crate::execution::records::answer::{Details, Opening};
+use crate::execution::records::{PLAIN_RECORDS_MAX, RECORDS_MAX};
 use crate::platform;
 use crate::types::Decree;
 
@@ -33,11 +37,13 @@ enum Sessions<'a> {
 }
 
 /// What the new holder of a name gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub struct Opened {
     pub generation: Generation,
     pub next: u64,
+    /// The default before protocol version 5.
+    pub opening: Opening,
 }
 
 /// An append that the order has.
@@ -45,6 +51,7 @@ pub struct Opened {
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub struct Produced {
     pub first: Cursor,
+    pub offset: Option<u64>,
     pub next: u64,
     pub is_repeat: bool,
     pub reply: Option<Vec<u8>>,
@@ -71,14 +78,19 @@ impl<'a> Names<'a> {
     /// Creates the name, or fences its holder.
     pub async fn open(self, name: &str) -> Result<Opened, ProducerError> {
         self.check(name).await?;
-        match answer(
-            &self
-                .change(|seen| ProducerRequest::Open { name, seen })
-                .await?,
-        )? {
-            ProducerAnswer::Opened { generation, next } => Ok(Opened { generation, next }),
-            _ => Err(ProducerError::Unknown),
-        }
+        let reply = self
+            .change(|seen| ProducerRequest::Open { name, seen })
+            .await?;
+        let ProducerAnswer::Opened { generation, next } = answer(&reply)? else {
+            return Err(ProducerError::Unknown);
+        };
+        let opening: Opening = ProducerAnswer::more_in(&reply).unwrap_or_default();
+        self.client.compression.set(opening.may_compress);
+        Ok(Opened {
+            generation,
+            next,
+            opening,
+        })
     }
 
     /// Returns whether the name existed.
@@ -94,19 +106,43 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Tries an append once: a gap is an error. Panics unless it has 1 to 10,000 operations. They
-    /// must fit into [`NamedAppend::bytes_max`].
+    /// Tries an append once: a gap is an error. Panics unless the content has a record, and
+    /// [fits](Content::fits) into [`NamedAppend::bytes_max`].
     pub async fn append(
         self,
         head: NamedAppend<'_>,
-        operations: &[impl AsRef<[u8]>],
+        content: &Content<'_>,
     ) -> Result<Produced, ProducerError> {
         assert!(
-            (1..=BatchHead::MEMBERS_MAX).contains(&operations.len()),
+            (1..=RECORDS_MAX).contains(&content.count()),
             "the caller has counted the operations"
         );
         self.check(head.name).await?;
-        let call = head.encode_call(operations);
+        if content.mark.len() > MARK_BYTES_MAX {
+            return Err(ProducerError::BadMark);
+        }
+        if content.needs_annex() {
+            self.check_rule(Rule::Records, ProducerError::RecordsUnsupported)
+                .await?;
+        }
+        let draft = Draft::of(Head::Named(head), content);
+        let tries = self
+            .client
+            .tries_compression(content.count(), content.bytes())
+            .await;
+        if let Some(call) = tries.then(|| draft.compressed()).flatten() {
+            match self.send(call).await {
+                Err(ProducerError::NeedsCompression) => self.client.compression.set(false),
+                ended => return ended,
+            }
+        }
+        if content.count() > PLAIN_RECORDS_MAX {
+            return Err(ProducerError::NeedsCompression);
+        }
+        self.send(draft.into_plain(false)).await
+    }
+
+    async fn send(self, call: Vec<u8>) -> Result<Produced, ProducerError> {
         let committed = match self.sessions {
             Sessions::Pool(pool) => {
                 let ended = pool.request_to_append(&[], CallKind::Admin, &call).await;
@@ -119,7 +155,12 @@ impl<'a> Names<'a> {
             // The learners' report withdraws the other appends in flight, and withholds later ones.
             self.client.quota.ask().await;
         }
-        match answered? {
+        let answered = answered?;
+        let details = ProducerAnswer::more_in::<Details>(&committed.reply);
+        if let Some(details) = details {
+            self.client.compression.set(details.may_compress);
+        }
+        match answered {
             ProducerAnswer::Appended {
                 first,
                 next,
@@ -127,6 +168,7 @@ impl<'a> Names<'a> {
                 reply,
             } => Ok(Produced {
                 first: self.client.cursor(Decree(first.decree), first.index),
+                offset: details.and_then(|it| it.offset),
                 next,
                 is_repeat,
                 reply: reply.map(<[u8]>::to_vec),
@@ -177,14 +219,16 @@ impl<'a> Names<'a> {
     }
 
     async fn check_version(self) -> Result<(), ProducerError> {
-        let has_rule = self
-            .client
-            .has_rule(Rule::NamedProducers, self.timeout)
-            .await;
+        self.check_rule(Rule::NamedProducers, ProducerError::Unsupported)
+            .await
+    }
+
+    async fn check_rule(self, rule: Rule, refusal: ProducerError) -> Result<(), ProducerError> {
+        let has_rule = self.client.has_rule(rule, self.timeout).await;
         has_rule
             .map_err(ProducerError::of_call)?
             .then_some(())
-            .ok_or(ProducerError::Unsupported)
+            .ok_or(refusal)
     }
 
     /// Only this future makes the next try, so a request whose caller has gone stays outdated.

@@ -1,16 +1,16 @@
-//! A part of the order as the learners sent it. Its operations take no memory of their own.
+//! A part of the order as the learners sent it. Only compressed operations take memory of their own.
 
 use crate::client::follow_error::FollowError;
 use crate::client::follower::Follower;
-use crate::execution::entries::Entry;
-use crate::execution::notes::ExecutedDecree;
+use crate::execution::entries::{Entry, Unpacked};
 use crate::execution::stream::OrderedOperation;
 use crate::types::Decree;
 
 /// The result of one read. It may begin before the cursor of its follower.
 #[derive(Debug)]
 pub struct Excerpt {
-    decrees: Vec<ExecutedDecree>,
+    /// The last one may be cut short.
+    decrees: Vec<Unpacked>,
     /// In protocol version 1 it takes the place of `decrees`. It may end within a decree.
     page: Vec<OrderedOperation>,
     next: Decree,
@@ -24,7 +24,7 @@ impl Excerpt {
     pub async fn read(follower: &mut Follower<'_>) -> Result<Excerpt, FollowError> {
         let (decrees, page) = match follower.pages {
             Some(_) => (Vec::new(), follower.advance().await?),
-            None => (follower.read().await?, Vec::new()),
+            None => (follower.read_parts().await?, Vec::new()),
         };
         Ok(Excerpt {
             decrees,
@@ -35,16 +35,10 @@ impl Excerpt {
 
     pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> + Send {
         let paged = self.page.iter().enumerate().map(|(at, one)| Entry {
-            decree: one.decree,
-            index: one.index,
-            client: one.client,
-            time: one.time,
-            operation: &one.operation,
-            ends_batch: true,
             ends_decree: one.decree < self.page.get(at + 1).map_or(self.next, |it| it.decree),
-            producer: None,
+            ..one.into()
         });
-        let whole = self.decrees.iter().flat_map(ExecutedDecree::entries);
+        let whole = self.decrees.iter().flat_map(Unpacked::entries);
         whole.chain(paged)
     }
 
@@ -59,10 +53,11 @@ impl Excerpt {
     }
 
     fn sizes(&self) -> impl Iterator<Item = usize> {
-        let whole = self.decrees.iter().map(|one| {
+        let whole = self.decrees.iter().map(|part| {
+            let one = &part.decree;
             // A note is there as it came, and parsed.
             let note = one.note.assembled_bytes() + size_of_val(&one.note.skipped[..]);
-            2 * (size_of_val(one) + note) + one.batch.body().len()
+            2 * (size_of_val(one) + note) + one.batch.body().len() + part.unpacked_bytes()
         });
         let paged = self.page.iter();
         whole.chain(paged.map(|one| size_of_val(one) + one.operation.len()))

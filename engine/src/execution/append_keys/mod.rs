@@ -11,12 +11,15 @@
 //! appends in flight.
 //!
 //! ```text
-//! image   for each page:    MARK | client [16] | entries            one frame, in postcard's format
+//! image   for each page:    MARK | client [16] | entries | offsets  one frame, in postcard's format
 //!         for each horizon: MARK | client [16] | no entries | decree
 //! ```
+//!
+//! A page has offsets only if one of its appends has one. Clients of earlier releases ignore them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,6 +95,10 @@ impl KeyFrame {
     pub(super) fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         let no_entries: &[Entry] = &[];
         let written = match self {
+            KeyFrame::Page(client, page) if page.iter().any(|it| it.offset().is_some()) => {
+                let offsets = Vec::from_iter(page.iter().map(Entry::offset));
+                postcard::to_extend(&(MARK, client.0, page, offsets), frame)
+            }
             KeyFrame::Page(client, page) => postcard::to_extend(&(MARK, client.0, page), frame),
             KeyFrame::Horizon(client, decree) => {
                 postcard::to_extend(&(MARK, client.0, no_entries, decree.0), frame)
@@ -110,9 +117,20 @@ pub struct Entry {
     pub index: u32,
     pub time: u64,
     pub reply: Option<Box<[u8]>>,
+    /// One more than the offset, so that an entry does not grow.
+    #[serde(skip)]
+    pub offset_end: Option<NonZeroU64>,
 }
 
 impl Entry {
+    pub fn offset(&self) -> Option<u64> {
+        self.offset_end.map(|end| end.get() - 1)
+    }
+
+    pub fn set_offset(&mut self, offset: Option<u64>) {
+        self.offset_end = offset.and_then(|it| NonZeroU64::new(it.wrapping_add(1)));
+    }
+
     fn is_older(&self, than: Duration, now: Timestamp) -> bool {
         Timestamp(self.time) + than < now
     }
@@ -314,7 +332,7 @@ impl AppendKeys {
 
     /// Takes what follows the mark in a frame.
     pub(super) fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
-        let ((client, page), rest): ((_, Vec<Entry>), _) =
+        let ((client, mut page), rest): ((_, Vec<Entry>), _) =
             postcard::take_from_bytes(frame).map_err(malformed_frame)?;
         let client = ClientId(client);
         match page.len() {
@@ -323,6 +341,10 @@ impl AppendKeys {
                 self.horizons.insert(client, Decree(horizon));
             }
             1..=PAGE_KEYS => {
+                if !rest.is_empty() {
+                    let offsets: Vec<_> = postcard::from_bytes(rest).map_err(malformed_frame)?;
+                    (page.iter_mut().zip(offsets)).for_each(|(it, offset)| it.set_offset(offset));
+                }
                 self.len += page.len();
                 self.clients.entry(client).or_default().push_page(page);
             }

@@ -12,6 +12,7 @@ fn entry(number: usize, time: Timestamp) -> Entry {
         index: 0,
         time: time.0,
         reply: None,
+        offset_end: None,
     }
 }
 

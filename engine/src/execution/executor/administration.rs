@@ -12,7 +12,7 @@ use crate::execution::history::{EpochSummary, Happening, Item, Named};
 use crate::execution::management;
 use crate::execution::members::Members;
 use crate::execution::producers::ORDERED_PAGE_NAMES;
-use crate::execution::producers::wire::ProducerRequest;
+use crate::execution::producers::wire::{ProducerAnswer, ProducerRequest};
 use crate::execution::retention::setting::AdminSignature;
 use crate::execution::retention::wire::{RetentionAnswer, RetentionRequest};
 use crate::execution::state_machine::{Context, StateMachine};
@@ -41,9 +41,14 @@ impl<S: StateMachine> Executor<S> {
                     .read(client, request, ORDERED_PAGE_NAMES)
                     .write(bytes_max, &mut self.reply);
             } else {
-                producers
-                    .execute(context, &self.scope, request)
-                    .write(bytes_max, &mut self.reply);
+                let answer = producers.execute(context, &self.scope, request);
+                let opening = match (request, &answer) {
+                    (ProducerRequest::Open { name, .. }, ProducerAnswer::Opened { .. }) => {
+                        self.opening(client, name)
+                    }
+                    _ => None,
+                };
+                answer.write_with(opening, bytes_max, &mut self.reply);
             }
             return Aftermath::default();
         }
@@ -61,8 +66,13 @@ impl<S: StateMachine> Executor<S> {
             && ClusterRequest::is_meant_by(operation)
         {
             let tables = self.recent.shared();
-            let (answer, rekeyed) =
-                management::execute(&mut self.registry, tables, context, operation);
+            let (answer, rekeyed) = management::execute(
+                &mut self.registry,
+                tables,
+                context,
+                operation,
+                self.machine.is_external(),
+            );
             answer.write(bytes_max, &mut self.reply);
             rekeyed
         } else {

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use twostep_protocol::__private::Waste;
 
 use super::Executor;
-use super::ordered_append::{Guard, Marked, OrderedAppend, marked_requests, take_members};
+use super::ordered_append::{Guard, Marked, OrderedAppend, marked_requests};
 use super::senders::Sent;
 use crate::execution::meter::{Shares, weight};
 use crate::execution::producers::wire::Generation;
@@ -42,8 +42,7 @@ impl<S: StateMachine> Executor<S> {
         let mut requests = marked_requests(bundle);
         let mut next = requests.next();
         while let Some(Marked { request, .. }) = std::mem::replace(&mut next, requests.next()) {
-            let members = || take_members(&request, &mut next, &mut requests);
-            let append = OrderedAppend::read(&request, 0, self.version, members);
+            let append = OrderedAppend::read(&request, (0, self.version), &mut next, &mut requests);
             let (operations, head) = match &append {
                 Some(append) => weights_of(&request, append),
                 None => (weight(request.operation), 0),
@@ -54,10 +53,15 @@ impl<S: StateMachine> Executor<S> {
                 _ if !is_new || last > first && self.lapses_by(client, &request, last) => {
                     Some(Waste::Replayed)
                 }
-                Some(append) => self.waste_of(client, append, has_room, &mut sequences),
+                Some(append) => {
+                    let may_run = has_room && self.obvious_flaw(client, append).is_none();
+                    self.waste_of(client, append, may_run, &mut sequences)
+                }
                 None => match request.kind {
                     RequestKind::Operation | RequestKind::Part if !has_room => Some(Waste::Refused),
-                    RequestKind::Operation => None,
+                    RequestKind::Operation => (request.operation.len()
+                        > self.operation_bytes_max(client))
+                    .then_some(Waste::Refused),
                     RequestKind::Part => Some(Waste::Parts),
                     _ => Some(Waste::Control),
                 },
@@ -109,7 +113,7 @@ impl<S: StateMachine> Executor<S> {
         &self,
         client: ClientId,
         append: &OrderedAppend<'_>,
-        has_room: bool,
+        may_run: bool,
         sequences: &mut Sequences,
     ) -> Option<Waste> {
         let is_taken = match &append.guard {
@@ -121,8 +125,8 @@ impl<S: StateMachine> Executor<S> {
                 };
                 let place = sequences.iter().position(|it| it.0 == head.generation);
                 let next = place.map_or(stored, |place| sequences[place].1);
-                // Without room, the learners refuse it whatever its place.
-                if head.sequence > next && has_room {
+                // Without room, or with a flaw, the learners refuse it whatever its place.
+                if head.sequence > next && may_run {
                     return Some(Waste::Replayed);
                 }
                 let after = next + u64::from(append.count()) * u64::from(head.sequence == next);
@@ -133,20 +137,14 @@ impl<S: StateMachine> Executor<S> {
                 head.sequence < next
             }
         };
-        (is_taken || !has_room).then_some(Waste::Refused)
+        (is_taken || !may_run).then_some(Waste::Refused)
     }
 }
 
 /// The weight of an append's operations, and that of the rest of its requests.
 fn weights_of(request: &Request<'_>, append: &OrderedAppend<'_>) -> (u64, u64) {
-    let operations = append.operations().iter().map(|bytes| weight(bytes)).sum();
-    let has_head = append.requests() > append.operations().len();
-    (
-        operations,
-        if has_head {
-            weight(request.operation)
-        } else {
-            0
-        },
-    )
+    let head = weight(request.operation) * u64::from(append.has_head());
+    let annex = append.annex_request.map_or(0, weight);
+    let counted = append.annex.map_or(0, |annex| annex.counted_bytes());
+    (append.counted_bytes(), head + annex - counted)
 }

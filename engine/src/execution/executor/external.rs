@@ -41,7 +41,7 @@ struct DeferredAppend<'a> {
 impl<'a> Deferred<'a> {
     pub fn add_append(&mut self, context: &Context, append: OrderedAppend<'a>) {
         let first = self.invocations.len();
-        for operation in append.operations() {
+        for operation in append.members() {
             self.add(context, operation);
         }
         self.indexes.extend(append.indexes.clone());
@@ -115,8 +115,8 @@ impl<S: StateMachine> Executor<S> {
         for DeferredAppend { first, append } in deferred.appends {
             self.answer_deferred(&invocations[answered..first]);
             let Invocation { context, reply, .. } = &invocations[first];
-            self.answer_append(context, &append, reply);
-            answered = first + append.operations().len();
+            self.answer_append(context, &append, self.details(None), reply);
+            answered = first + append.members().len();
         }
         self.answer_deferred(&invocations[answered..]);
         state

@@ -88,8 +88,12 @@ impl<S: StateMachine> Executor<S> {
             return false;
         }
         let Some(append) = &call.append else {
-            return call.request.kind == RequestKind::Operation;
+            return call.request.kind == RequestKind::Operation
+                && call.request.operation.len() <= self.operation_bytes_max(client);
         };
+        if self.obvious_flaw(client, append).is_some() {
+            return false;
+        }
         match &append.guard {
             Guard::None => true,
             Guard::Key(key) => self.will_take_key(context, key),

@@ -5,6 +5,8 @@ use std::io;
 use twostep_protocol::__private::Rule;
 
 use super::Executor;
+use crate::execution::founding::Founding;
+use crate::execution::offsets::Offsets;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::open_transactions::TransactionImage;
 use crate::execution::registry::Registry;
@@ -38,6 +40,9 @@ impl<S: StateMachine> Executor<S> {
             image.tables.push_back(TableFrame::Settings(settings));
         }
         let tables = &mut image.tables;
+        if self.offsets != Offsets::default() {
+            tables.push_back(TableFrame::Offsets(self.offsets.clone()));
+        }
         tables.extend(self.registry.members().image().map(TableFrame::Members));
         tables.extend(
             self.stream()
@@ -126,7 +131,9 @@ impl<S: StateMachine> Executor<S> {
                 .enter(self.registry.configuration());
         }
         self.publish_readings();
+        self.offsets = std::mem::take(&mut self.transactions.loaded_offsets);
         self.continue_after(decree, results);
+        self.enter_records();
         self.schedule.resume(decree);
         self.keep_soon();
         self.image = None;
@@ -137,8 +144,13 @@ impl<S: StateMachine> Executor<S> {
     fn continue_after(&mut self, decree: Decree, results: Digest) {
         self.executed = decree;
         self.results = results;
-        self.recent.resume(decree, self.registry.shared_clients());
+        self.resume_stream();
         self.stream().lock().results = Some(results);
+    }
+
+    fn resume_stream(&mut self) {
+        self.recent.offsets = Some(self.offsets.clone());
+        (self.recent).resume(self.executed, self.registry.shared_clients());
     }
 
     /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if
@@ -162,6 +174,7 @@ impl<S: StateMachine> Executor<S> {
         old.transactions.loaded_settings = settings;
         let history = std::mem::take(&mut *old.stream().history());
         old.transactions.loaded_history = history;
+        old.transactions.loaded_offsets = old.offsets;
         self.machine = old.machine;
         self.machine.enter_version(self.version);
         self.machine.enter_epoch(self.registry.configuration());
@@ -173,8 +186,7 @@ impl<S: StateMachine> Executor<S> {
     pub(crate) fn inherit_clients(&mut self, old: &Executor<S>) -> bool {
         let fits = self.registry.inherit(&old.registry).is_ok();
         self.share_members();
-        self.recent
-            .resume(self.executed, self.registry.shared_clients());
+        self.resume_stream();
         fits
     }
 
@@ -205,8 +217,12 @@ impl<S: StateMachine> Executor<S> {
                 .loaded_usage
                 .drop_quotas_of_unlisted(self.registry.roster());
             *self.stream().usage() = tables.loaded_usage;
+            let founding = Founding::of(self.registry.configuration());
+            tables.loaded_settings.has_compression |= founding.has_compression;
             *self.stream().settings() = tables.loaded_settings;
             *self.stream().history() = tables.loaded_history;
+            self.offsets = (tables.loaded_offsets).restored(self.executed, founding.first_offset());
+            self.enter_records();
         }
         tables.producers.fence_all(&self.scope);
         self.transactions.producers = tables.producers;

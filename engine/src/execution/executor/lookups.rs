@@ -1,8 +1,11 @@
 //! Looks retried requests up in the session table, without executing anything.
 
+use twostep_protocol::__private::Rule;
+
 use super::Executor;
 use crate::execution::append_batch::{BatchHead, is_member};
 use crate::execution::producers::wire::ProducerRequest;
+use crate::execution::records::annex::Annex;
 use crate::execution::state_machine::StateMachine;
 use crate::machine::Replies;
 use crate::message::batch::{Bundle, Request, RequestKind};
@@ -17,11 +20,14 @@ impl<S: StateMachine> Executor<S> {
         self.found.begin(self.replies_bytes_max);
         let sent = self.sender_of(bundle.view());
         let (view, correction) = (sent.own, self.correction(&sent));
-        let mut head = None;
+        let (mut head, mut call) = (None, None);
         for (request, is_first) in view.marked_requests() {
-            if head.is_some_and(|head| is_member(&head, &request)) {
+            let is_annex = call.is_some_and(|call| Annex::is_meant_by(&request, call))
+                && Rule::Records.holds_in(self.version);
+            if is_annex || head.is_some_and(|head| is_member(&head, &request)) {
                 continue;
             }
+            call = Some((request.session, request.seq));
             head = is_head(&request).then_some(request);
             let Request { session, seq, .. } = request;
             let found = match request.kind {

@@ -24,6 +24,7 @@
 //! operation. A decree may be executed before it is decided: see `tentative.rs`. `queries.rs`
 //! answers questions that are not ordered, and `lookups.rs` retries. `external.rs` passes whole
 //! decrees to state machines in other processes. `quotas.rs` counts what each client uses.
+//! `records.rs` checks the content of appends, and counts offsets.
 //!
 //! *Bounds.*
 //! - If a reply is longer than `reply_bytes_max`, the client gets `ExecutedReplyGone` instead, now
@@ -50,6 +51,7 @@ mod parts;
 mod queries;
 mod quotas;
 mod read_back;
+mod records;
 mod reply_budget;
 mod requests;
 mod resumption;
@@ -76,13 +78,17 @@ use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
 use crate::execution::append_keys::KeyLimits;
 use crate::execution::epoch_plan::PlannedSuccessor;
+use crate::execution::founding::Founding;
+use crate::execution::link::Link;
 use crate::execution::meter::Meter;
+use crate::execution::offsets::Offsets;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
 use crate::execution::retention::RetentionTable;
 use crate::execution::retention::weight::Tally;
 use crate::execution::session::SessionTable;
+use crate::execution::settings::AgreedSettings;
 use crate::execution::snapshot::Image;
 use crate::execution::snapshot::resting::OrderedSince;
 use crate::execution::state_machine::{StateMachine, StateTrouble};
@@ -167,7 +173,11 @@ pub struct Executor<S: StateMachine> {
     meter: Meter,
     recent: RecentDecrees,
     charges: Charges,
-    /// These four buffers are reused.
+    /// As they were after the last decree.
+    settings: AgreedSettings,
+    offsets: Offsets,
+    /// These five buffers are reused.
+    decompressed: Vec<u8>,
     replies: Replies,
     found: Replies,
     reply: Vec<u8>,
@@ -194,7 +204,8 @@ impl<S: StateMachine> Executor<S> {
             registry.admit_learners();
         }
         recent.resume(Decree::NONE, registry.shared_clients());
-        Executor {
+        recent.shared().settings().has_compression = Founding::of(configuration).has_compression;
+        let mut executor = Executor {
             machine,
             caller: None,
             failed: None,
@@ -227,11 +238,16 @@ impl<S: StateMachine> Executor<S> {
             meter: Meter::default(),
             recent,
             charges: Charges::default(),
+            settings: AgreedSettings::default(),
+            offsets: Offsets::default(),
+            decompressed: Vec::new(),
             replies: Replies::default(),
             found: Replies::default(),
             reply: Vec::new(),
             names: Vec::new(),
-        }
+        };
+        executor.enter_records();
+        executor
     }
 
     /// Creates an executor that ignores the session table, so it executes repeated operations
@@ -312,8 +328,15 @@ impl<S: StateMachine> Executor<S> {
         if let Some(state) = state {
             hasher.update(&state.0);
         }
+        let mut outcome = hasher.finish();
         if Rule::AgreedRetention.holds_in(self.version) {
             let mut weight = self.recent.weight(batch, length);
+            if Rule::Records.holds_in(self.version) {
+                outcome = Link::outcome_with(outcome, self.offsets.next);
+                self.count_operations(weight.operations);
+            } else {
+                weight.operations = 0;
+            }
             if !Rule::Erasure.holds_in(self.version) {
                 weight.operations_end = None;
             }
@@ -327,7 +350,7 @@ impl<S: StateMachine> Executor<S> {
             (decree, time),
             (batch, length),
             self.registry.shared_clients(),
-            (is_linked.then_some(self.results), hasher.finish()),
+            (is_linked.then_some(self.results), outcome),
         );
         // Keep the changed keys of tentative decrees, because they are needed when these are
         // decided.
@@ -501,6 +524,7 @@ impl<S: StateMachine> Executor<S> {
             self.registry.admit_learners();
         }
         self.share_members();
+        self.enter_records();
         self.drop_revoked(self.time, had_members);
     }
 

@@ -8,9 +8,13 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::senders::signed;
 use crate::execution::append_batch::{BatchHead, is_member};
 use crate::execution::append_keys::Key;
+use crate::execution::meter::weight;
 use crate::execution::producers::wire::{
     Form, NamedAppend, Place, ProducerAnswer, ProducerRequest,
 };
+use crate::execution::records::annex::Annex;
+use crate::execution::records::answer::Details;
+use crate::execution::records::compression::Compressed;
 use crate::execution::state_machine::Context;
 use crate::message::batch::{Batch, BundleView, Request, RequestKind};
 use crate::message::part::{Append, AppendFate, AppendReply};
@@ -26,13 +30,20 @@ pub(super) enum Guard<'a> {
 
 pub(super) struct OrderedAppend<'a> {
     pub guard: Guard<'a>,
-    /// The indexes of the append's operations among the decree's requests.
+    /// The indexes that the append's operations get if it runs.
     pub indexes: Range<u32>,
     content: Content<'a>,
+    /// The request of its annex.
+    pub annex_request: Option<&'a [u8]>,
+    /// None also if the append is malformed.
+    pub annex: Option<Annex<'a>>,
+    /// Whether its annex is unreadable, or does not fit its members.
+    pub is_malformed: bool,
 }
 
 enum Content<'a> {
     Inline(&'a [u8]),
+    /// A compressed batch has none.
     Members {
         operations: Vec<&'a [u8]>,
         checksum: u128,
@@ -40,24 +51,30 @@ enum Content<'a> {
 }
 
 impl<'a> OrderedAppend<'a> {
-    /// None unless the request at `index` begins an append in this protocol version.
+    /// None unless the request at `index` begins an append in this protocol version. Takes the other
+    /// requests of the append from `next` and `rest`, and leaves the one after them in `next`.
     pub fn read(
         request: &Request<'a>,
-        index: u32,
-        version: u32,
-        take_members: impl FnOnce() -> Vec<&'a [u8]>,
+        (index, version): (u32, u32),
+        next: &mut Option<Marked<'a>>,
+        rest: &mut impl Iterator<Item = Marked<'a>>,
     ) -> Option<OrderedAppend<'a>> {
-        let (guard, checksum) = match request.kind {
+        let mut members = |checksum| Content::Members {
+            operations: take_members(request, next, rest),
+            checksum,
+        };
+        let (guard, content) = match request.kind {
             RequestKind::Part if let Some(append) = Append::parse(request.operation) => {
-                return Rule::Appends.holds_in(version).then(|| OrderedAppend {
-                    guard: append.key.map_or(Guard::None, Guard::Key),
-                    indexes: index..index + 1,
-                    content: Content::Inline(append.operation),
-                });
+                let guard = append.key.map_or(Guard::None, Guard::Key);
+                let content = Content::Inline(append.operation);
+                Rule::Appends
+                    .holds_in(version)
+                    .then_some((guard, content))?
             }
             RequestKind::Part if Rule::BatchedAppends.holds_in(version) => {
                 let head = BatchHead::of(request)?;
-                (head.key.map_or(Guard::None, Guard::Key), head.checksum)
+                let guard = head.key.map_or(Guard::None, Guard::Key);
+                (guard, members(head.checksum))
             }
             RequestKind::Admin if Rule::NamedProducers.holds_in(version) => {
                 let ProducerRequest::Append { head, checksum } =
@@ -65,39 +82,87 @@ impl<'a> OrderedAppend<'a> {
                 else {
                     return None;
                 };
-                (Guard::Name(head), u128::from_le_bytes(checksum))
+                (Guard::Name(head), members(u128::from_le_bytes(checksum)))
             }
             _ => return None,
         };
-        let operations = take_members();
-        let count = u32::try_from(operations.len()).expect("a bundle has few requests");
-        (count > 0).then_some(OrderedAppend {
+        let annex = next.take_if(|next| {
+            Rule::Records.holds_in(version)
+                && Annex::is_meant_by(&next.request, (request.session, request.seq))
+        });
+        if annex.is_some() {
+            *next = rest.next();
+        }
+        let annex = annex.map(|annex| annex.request.operation);
+        OrderedAppend::new(guard, index, content, annex)
+    }
+
+    fn new(
+        guard: Guard<'a>,
+        index: u32,
+        content: Content<'a>,
+        annex_request: Option<&'a [u8]>,
+    ) -> Option<OrderedAppend<'a>> {
+        let (first, members) = match &content {
+            Content::Inline(_) => (index, 1),
+            Content::Members { operations, .. } => (index + 1, operations.len()),
+        };
+        let annex = annex_request.and_then(Annex::parse);
+        let annex = annex.filter(|annex| annex.compressed.is_some() == (members == 0));
+        let members = u32::try_from(members).expect("a bundle has few requests");
+        let count = (annex.and_then(|it| it.compressed)).map_or(members, |it| it.count);
+        (members > 0 || annex_request.is_some()).then(|| OrderedAppend {
             guard,
-            indexes: index + 1..index + 1 + count,
-            content: Content::Members {
-                operations,
-                checksum,
-            },
+            indexes: first..first.saturating_add(count),
+            content,
+            annex_request,
+            annex,
+            is_malformed: annex_request.is_some() && annex.is_none(),
         })
     }
 
-    pub fn operations(&self) -> &[&'a [u8]] {
+    /// The operations that the body has uncompressed.
+    pub fn members(&self) -> &[&'a [u8]] {
         match &self.content {
             Content::Inline(operation) => std::slice::from_ref(operation),
             Content::Members { operations, .. } => operations,
         }
     }
 
+    pub fn compressed(&self) -> Option<Compressed<'a>> {
+        self.annex?.compressed
+    }
+
     pub fn count(&self) -> u32 {
         self.indexes.end - self.indexes.start
     }
 
-    /// The number of requests in the append, including its head.
+    /// Whether its head is a request of its own, and holds no operation.
+    pub fn has_head(&self) -> bool {
+        matches!(self.content, Content::Members { .. })
+    }
+
+    /// The number of requests in the append, including its head and its annex.
     pub fn requests(&self) -> usize {
-        match &self.content {
-            Content::Inline(_) => 1,
-            Content::Members { operations, .. } => 1 + operations.len(),
-        }
+        usize::from(self.has_head())
+            + self.members().len()
+            + usize::from(self.annex_request.is_some())
+    }
+
+    /// The indexes that the note lists if the append does not run. A compressed batch then has only one.
+    pub fn skipped(&self) -> impl Iterator<Item = u32> + use<> {
+        (self.indexes.start..).take(self.requests() - usize::from(self.has_head()))
+    }
+
+    /// How many indexes it takes beyond one for each request, if it runs.
+    pub fn extra_indexes(&self) -> u32 {
+        self.compressed().map_or(0, |it| it.count - 1)
+    }
+
+    /// What it counts for the retention and the quota.
+    pub fn counted_bytes(&self) -> u64 {
+        let members: u64 = self.members().iter().map(|bytes| weight(bytes)).sum();
+        members + self.annex.map_or(0, |annex| annex.counted_bytes())
     }
 
     pub fn checksum(&self) -> u128 {
@@ -118,12 +183,25 @@ impl<'a> OrderedAppend<'a> {
     pub fn has_reply(&self) -> bool {
         match self.guard {
             Guard::Name(head) => head.form == Form::Single && self.count() == 1,
-            _ => matches!(self.content, Content::Inline(_)),
+            _ => {
+                !self.has_head() || self.count() == 1 && self.annex.is_some_and(|it| it.wants_reply)
+            }
         }
     }
 
+    /// Whether its client reads details before a reply. Without an annex, it may be of an earlier release.
+    pub fn takes_details(&self) -> bool {
+        self.annex_request.is_some()
+    }
+
     /// Overwrites `answer` with the confirmation that this append was executed with `reply`.
-    pub fn write_answer(&self, context: &Context, reply: &[u8], answer: &mut Vec<u8>) {
+    pub fn write_answer(
+        &self,
+        context: &Context,
+        details: Option<Details>,
+        reply: &[u8],
+        answer: &mut Vec<u8>,
+    ) {
         let reply = self.has_reply().then_some(reply);
         if let Guard::Name(head) = self.guard {
             let next = head.sequence + u64::from(self.count());
@@ -133,22 +211,25 @@ impl<'a> OrderedAppend<'a> {
                 is_repeat: false,
                 reply,
             }
-            .write(context.reply_bytes_max, answer);
+            .write_with(details, context.reply_bytes_max, answer);
         } else {
-            *answer = AppendReply {
+            let reply = AppendReply {
                 fate: AppendFate::Appended,
                 decree: context.decree,
                 index: self.indexes.start,
                 reply,
-            }
-            .to_bytes(context.reply_bytes_max);
+            };
+            *answer = match details.filter(|_| self.takes_details()) {
+                Some(details) => details.answer(reply, context.reply_bytes_max),
+                None => reply.to_bytes(context.reply_bytes_max),
+            };
         }
     }
 
     /// Extracts the state machine's reply from an answer. None if the answer omits it.
     pub fn reply_in<'b>(&self, answer: &'b [u8]) -> Option<&'b [u8]> {
         if !matches!(self.guard, Guard::Name(_)) {
-            return AppendReply::parse(answer)?.reply;
+            return Details::parse_answer(answer)?.0.reply;
         }
         match ProducerAnswer::parse(answer)? {
             ProducerAnswer::Appended { reply, .. } => reply,
@@ -166,29 +247,35 @@ pub(super) struct OrderedCall<'a> {
     pub append: Option<OrderedAppend<'a>>,
 }
 
+/// The calls of a decree, with the indexes that they get if all of them run.
 pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = OrderedCall<'_>> {
-    let mut start = 0;
-    batch.bundles().flat_map(move |bundle| {
-        let calls = signed(bundle, version);
-        let mut requests = marked_requests(&calls);
-        let mut next = requests.next();
-        let mut index = start + u32::from(calls.count < bundle.count);
-        start += u32::try_from(bundle.count).expect("a bundle has few requests");
-        std::iter::from_fn(move || {
-            let Marked { request, is_first } = std::mem::replace(&mut next, requests.next())?;
-            let append = OrderedAppend::read(&request, index, version, || {
-                take_members(&request, &mut next, &mut requests)
-            });
-            index = append
-                .as_ref()
-                .map_or(index + 1, |append| append.indexes.end);
-            Some(OrderedCall {
-                client: bundle.client,
-                request,
-                is_first,
-                append,
-            })
-        })
+    let mut bundles = batch.bundles();
+    let mut present = None;
+    let mut index = 0_u32;
+    std::iter::from_fn(move || {
+        loop {
+            if let Some((client, next, requests)) = &mut present
+                && let Some(Marked { request, is_first }) =
+                    std::mem::replace(next, Iterator::next(requests))
+            {
+                let append = OrderedAppend::read(&request, (index, version), next, requests);
+                index = append.as_ref().map_or(index + 1, |append| {
+                    let is_annex_last = append.annex.is_some() && append.compressed().is_none();
+                    append.indexes.end + u32::from(is_annex_last)
+                });
+                return Some(OrderedCall {
+                    client: *client,
+                    request,
+                    is_first,
+                    append,
+                });
+            }
+            let bundle = bundles.next()?;
+            let calls = signed(bundle, version);
+            index += u32::from(calls.count < bundle.count);
+            let mut requests = marked_requests(&calls);
+            present = Some((bundle.client, requests.next(), requests));
+        }
     })
 }
 
@@ -209,7 +296,7 @@ pub(super) fn marked_requests<'a>(
 }
 
 /// Takes the members of `head` from `next` and `rest`. Leaves the first other request in `next`.
-pub(super) fn take_members<'a>(
+fn take_members<'a>(
     head: &Request<'_>,
     next: &mut Option<Marked<'a>>,
     rest: &mut impl Iterator<Item = Marked<'a>>,

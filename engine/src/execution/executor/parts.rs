@@ -33,7 +33,9 @@ impl<S: StateMachine> Executor<S> {
         } else {
             TRANSACTION_BYTES_MAX
         };
+        let operation_bytes_max = self.operation_bytes_max(context.client);
         let part = Part::parse(request.operation)
+            .filter(|part| part.offset as usize + part.bytes.len() <= operation_bytes_max)
             .filter(|part| self.transactions.takes(context, part, bytes_max));
         if part.is_none()
             && !self
@@ -58,6 +60,7 @@ impl<S: StateMachine> Executor<S> {
             return self.answer_deferred(&own.invocations);
         };
         self.operations += 1;
+        self.recent.tally.operations += 1;
         if self.meter.is_on() {
             self.meter.assembled_bytes += operation.len() as u64;
         }

@@ -40,7 +40,7 @@ impl<S: StateMachine> Executor<S> {
         } else if Rule::AgreedRetention.holds_in(self.version)
             && let Some(KeyQuestion { key, checksum }) = KeyQuestion::parse(question)
         {
-            let reply = self.answer_for_key(client, &key, checksum);
+            let reply = self.answer_for_key(client, &key, checksum, true);
             KeyQuestion::write_answer(reply.as_deref(), &mut self.reply);
             true
         } else if Rule::NamedProducers.holds_in(self.version)

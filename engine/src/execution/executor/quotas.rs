@@ -6,7 +6,7 @@
 use super::Executor;
 use super::ordered_append::{Guard, OrderedAppend};
 use crate::execution::producers::wire::{ProducerAnswer, Refusal};
-use crate::execution::state_machine::{Context, StateMachine};
+use crate::execution::state_machine::StateMachine;
 use crate::message::batch::Request;
 use crate::types::{ClientId, Decree};
 
@@ -29,24 +29,6 @@ impl<S: StateMachine> Executor<S> {
         !self.sessions.settled(client, request.session, request.seq)
     }
 
-    /// Whether the quota refuses an append by closing its session. A known key still gets its
-    /// answer, and a named producer gets an explicit refusal.
-    pub(super) fn exceeds_quota(
-        &self,
-        context: &Context,
-        request: &Request<'_>,
-        append: &OrderedAppend<'_>,
-    ) -> bool {
-        let client = context.client;
-        self.is_quota_full(client)
-            && self.is_new(client, request)
-            && match &append.guard {
-                Guard::None => true,
-                Guard::Key(key) => self.transactions.keys.get(client, key).is_none(),
-                Guard::Name(_) => false,
-            }
-    }
-
     /// Counts a repeated or refused append, given its answer. A gap does not count, because a leader
     /// can cause it by reordering.
     pub(super) fn charge_objected(
@@ -66,10 +48,13 @@ impl<S: StateMachine> Executor<S> {
         self.charge_members(client, append);
     }
 
-    /// Counts the members of an append that has appended nothing. Its head counts separately.
+    /// Counts the members and the annex of an append that has appended nothing. Its head counts separately.
     pub(super) fn charge_members(&mut self, client: ClientId, append: &OrderedAppend<'_>) {
-        if append.requests() > 1 {
-            self.charges.add_other(client, append.operations());
+        if append.has_head() {
+            self.charges.add_other(client, append.members());
+        }
+        if let Some(annex) = append.annex_request {
+            self.charges.add_other(client, &[annex]);
         }
     }
 

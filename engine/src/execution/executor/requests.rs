@@ -3,7 +3,7 @@
 use arrayvec::ArrayVec;
 
 use super::external::Deferred;
-use super::ordered_append::{Marked, OrderedAppend, marked_requests, take_members};
+use super::ordered_append::{Marked, OrderedAppend, marked_requests};
 use super::reply_budget::shortened;
 use super::senders::{Sent, signed};
 use super::{Duplicates, Executor, queries};
@@ -20,6 +20,8 @@ const AHEAD: usize = 16;
 /// How far the execution of a batch has come.
 struct Position<I> {
     index: u32,
+    /// How many requests have passed.
+    requests: usize,
     /// The requests that the state machine has not looked at. None if its state is small.
     ahead: Option<I>,
 }
@@ -29,11 +31,12 @@ impl<'a, I: Iterator<Item = Request<'a>>> Position<I> {
     #[inline]
     fn advance(&mut self, machine: &mut impl StateMachine) -> u32 {
         if let Some(ahead) = &mut self.ahead
-            && (self.index as usize).is_multiple_of(AHEAD)
+            && self.requests.is_multiple_of(AHEAD)
         {
             let next = ahead.take(AHEAD).map(|request| request.operation);
             machine.look_ahead(&next.collect::<ArrayVec<_, AHEAD>>());
         }
+        self.requests += 1;
         self.index += 1;
         self.index - 1
     }
@@ -52,6 +55,7 @@ impl<S: StateMachine> Executor<S> {
         let is_large = self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
         let mut position = Position {
             index: 0,
+            requests: 0,
             ahead: is_large.then(|| batch.bundles().flat_map(|bundle| bundle.requests())),
         };
         for ordered in batch.bundles() {
@@ -71,6 +75,7 @@ impl<S: StateMachine> Executor<S> {
                 may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
             let metering = self.begin_metering(&sent, decree, time);
             let is_full = self.is_quota_full(bundle.client);
+            let bytes_max = self.operation_bytes_max(bundle.client);
             let mut requests = marked_requests(&bundle);
             let mut next = requests.next();
             while let Some(Marked { request, is_first }) = next {
@@ -78,27 +83,31 @@ impl<S: StateMachine> Executor<S> {
                 if has_runs
                     && !is_full
                     && request.kind == RequestKind::Operation
+                    && request.operation.len() <= bytes_max
                     && self.execute_run(context, &mut next, &mut requests, &mut position)
                 {
                     continue;
                 }
                 next = requests.next();
                 let index = position.advance(&mut self.machine);
-                let members = || {
-                    let members = take_members(&request, &mut next, &mut requests);
-                    for _ in &members {
-                        position.advance(&mut self.machine);
-                    }
-                    members
-                };
                 // A read-only client's named append passes here, so that it gets an explicit
                 // refusal.
                 if may_run
                     && (!read_only || request.kind == RequestKind::Admin)
-                    && let Some(append) =
-                        OrderedAppend::read(&request, index, self.version, members)
+                    && let Some(append) = OrderedAppend::read(
+                        &request,
+                        (index, self.version),
+                        &mut next,
+                        &mut requests,
+                    )
                 {
-                    self.execute_append(&context, &request, append, &mut deferred);
+                    for _ in 1..append.requests() {
+                        position.advance(&mut self.machine);
+                    }
+                    let extra_indexes = append.extra_indexes();
+                    if self.execute_append(&context, &request, append, &mut deferred) {
+                        position.index += extra_indexes;
+                    }
                     continue;
                 }
                 match request.kind {
@@ -109,6 +118,13 @@ impl<S: StateMachine> Executor<S> {
                     // write later.
                     RequestKind::Operation | RequestKind::Part
                         if read_only || is_full && self.is_new(bundle.client, &request) =>
+                    {
+                        self.recent.skip(index);
+                        self.close(bundle.client, &request, decree);
+                    }
+                    RequestKind::Operation
+                        if request.operation.len() > bytes_max
+                            && self.is_new(bundle.client, &request) =>
                     {
                         self.recent.skip(index);
                         self.close(bundle.client, &request, decree);
@@ -130,6 +146,7 @@ impl<S: StateMachine> Executor<S> {
                         if !is_new {
                             self.recent.skip(index);
                         } else if request.kind == RequestKind::Operation {
+                            self.recent.tally.operations += 1;
                             self.meter.untallied += weight(request.operation);
                             self.charges
                                 .add_appended(bundle.client, &[request.operation]);
@@ -194,10 +211,12 @@ impl<S: StateMachine> Executor<S> {
             ..
         } = context;
         let keys = self.keys_of(client);
+        let bytes_max = self.operation_bytes_max(client);
         self.sessions.run(client, (session, seq), decree, |table| {
             while let Some(Marked { request, is_first }) = *next
                 && request.session == session
                 && request.kind == RequestKind::Operation
+                && request.operation.len() <= bytes_max
                 && table.takes(request.seq)
             {
                 position.advance(&mut self.machine);

@@ -18,11 +18,13 @@
 //! The tables of sessions, keys and producers follow decided decrees only, so the answer to a retry
 //! has no tentative reply. In return, the executor must know in advance that they admit each call
 //! (`forecast.rs`). It leaves all other decrees until they are decided: those that open or close
-//! sessions or names, repeat a request, have a refused append, or have long replies.
+//! sessions or names, repeat a request, have a refused append, or have long replies. Only running a
+//! compressed batch shows whether it is malformed, so that rolls the chain back.
 
 use super::forecast::Forecast;
 use std::sync::Arc;
 
+use super::appends::Checks;
 use super::ordered_append::{OrderedCall, calls_of};
 use super::requests::run;
 use super::{Executor, time_after};
@@ -53,6 +55,8 @@ struct Link {
     time: Timestamp,
     batch: Batch,
     replies: Replies,
+    /// The offset after its last operation.
+    next_offset: u64,
 }
 
 impl Chain {
@@ -69,6 +73,7 @@ impl<S: StateMachine> Executor<S> {
             self.undo_tentative();
         }
         let last = self.chain.links.last();
+        let offset = last.map_or(self.offsets.next, |it| it.next_offset);
         let (last, time) = last.map_or((self.executed, self.time), |it| (it.decree, it.time));
         let time = time_after(time, batch);
         if decree != last.next()
@@ -88,7 +93,7 @@ impl<S: StateMachine> Executor<S> {
         let bytes_max = TENTATIVE_BYTES_MAX.min(self.decree_reply_bytes_max);
         let mut fits = true;
         let members = Arc::clone(self.registry.members());
-        self.run_calls(decree, time, batch, |client, reply| {
+        let next_offset = self.run_calls(decree, time, batch, offset, |client, reply| {
             fits &= matches!(reply.outcome, Outcome::Executed(_))
                 && replies.bytes().len() + reply_bytes_max(reply) <= bytes_max;
             if fits {
@@ -101,27 +106,35 @@ impl<S: StateMachine> Executor<S> {
             time,
             batch: batch.clone(),
             replies,
+            next_offset: next_offset.unwrap_or(offset),
         });
-        if !fits {
+        if !fits || next_offset.is_none() {
             self.undo_tentative();
         }
     }
 
-    /// Lets the state machine execute a whole batch, without the tables.
+    /// Lets the state machine execute a whole batch, without the tables. Returns the offset after it, or
+    /// None after it has stopped at an append with a flaw.
     fn run_calls(
         &mut self,
         decree: Decree,
         time: Timestamp,
         batch: &Batch,
+        mut offset: u64,
         mut on_reply: impl FnMut(ClientId, &Reply<'_>),
-    ) {
+    ) -> Option<u64> {
         self.machine.begin(time);
         let mut answer = Vec::new();
         for call in calls_of(batch, self.version) {
             let context = self.context(call.client, &call.request, decree, time);
             let outcome = if let Some(append) = &call.append {
+                if self.flaw(call.client, append).is_some() {
+                    return None;
+                }
                 self.run_append(&context, append);
-                append.write_answer(&context, &self.reply, &mut answer);
+                let details = self.details(Some(offset));
+                append.write_answer(&context, details, &self.reply, &mut answer);
+                offset += u64::from(append.count());
                 // After the decision, the tables take the state machine's reply from the answer.
                 let is_whole = append.has_reply() == append.reply_in(&answer).is_some();
                 if is_whole && answer.len() <= self.reply_bytes_max {
@@ -130,6 +143,7 @@ impl<S: StateMachine> Executor<S> {
                     Outcome::ExecutedReplyGone
                 }
             } else {
+                offset += 1;
                 self.caller = Some(call.client);
                 run(&mut self.machine, &context, &call.request, &mut self.reply)
             };
@@ -144,6 +158,7 @@ impl<S: StateMachine> Executor<S> {
                 },
             );
         }
+        Some(offset)
     }
 
     fn is_chain_complete(&self) -> bool {
@@ -191,9 +206,15 @@ impl<S: StateMachine> Executor<S> {
     /// Enters a call of a decided decree into the tables, with its tentative reply.
     fn record_tentative(&mut self, context: &Context, call: &OrderedCall<'_>, reply: &[u8]) {
         if let Some(append) = &call.append {
-            let is_admitted = self.admit_append(context, &call.request, append);
+            let details = self.next_details();
+            let is_admitted = self.admit_append(context, &call.request, append, Checks::Passed);
             assert!(is_admitted, "the tables admit each append of the forecast");
-            self.answer_append(context, append, append.reply_in(reply).unwrap_or_default());
+            self.answer_append(
+                context,
+                append,
+                details,
+                append.reply_in(reply).unwrap_or_default(),
+            );
             return self.forecast.on_decided(call.client, append);
         }
         let operation = self
@@ -221,7 +242,7 @@ impl<S: StateMachine> Executor<S> {
             self.machine.undo().into_iter().for_each(Undo::roll_back);
             let links = std::mem::take(&mut self.chain.links);
             for link in &links[..self.chain.decided] {
-                self.run_calls(link.decree, link.time, &link.batch, |_, _| {});
+                self.run_calls(link.decree, link.time, &link.batch, 0, |_, _| {});
             }
         }
         self.end_chain();

@@ -85,6 +85,12 @@ fn write_edit(edit: &Edit, f: &mut Formatter<'_>) -> fmt::Result {
                 Retention::Bytes(*bytes)
             )
         }
+        Edit::SetCompression { is_on: true } => f.write_str("compression is on"),
+        Edit::SetCompression { is_on: false } => f.write_str("compression is off"),
+        Edit::SetOperationLimit { bytes: None } => f.write_str("operations have the usual limits"),
+        Edit::SetOperationLimit { bytes: Some(bytes) } => {
+            write!(f, "an operation has at most {}", Retention::Bytes(*bytes))
+        }
         Edit::AddMember { name } => write!(f, "{name} is a member"),
         Edit::AssignClient { owner, .. } => write!(f, "belongs to {}", owner.member),
         Edit::AssignNode { node, member } => write!(f, "node {node} belongs to {member}"),

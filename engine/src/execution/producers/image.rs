@@ -1,4 +1,5 @@
-//! The producer table in a snapshot: `FRAME_PREFIX | ProducerFrame`, in postcard's format.
+//! The producer table in a snapshot: `FRAME_PREFIX | ProducerFrame`, in postcard's format. From protocol
+//! version 5 on, a name's mark and the offsets of its receipts follow. Clients of release 0.4.0 ignore them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -33,7 +34,14 @@ enum Content {
 impl ProducerFrame {
     pub fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
         frame.extend_from_slice(&FRAME_PREFIX);
-        postcard::to_extend(self, frame).map_err(io::Error::other)
+        postcard::to_extend(self, frame).map_err(io::Error::other)?;
+        if let Content::Name(_, producer) = &self.content {
+            let offsets = Vec::from_iter(producer.receipts.iter().map(|it| it.offset));
+            if !producer.mark.is_empty() || offsets.iter().any(Option::is_some) {
+                postcard::to_extend(&(&producer.mark, offsets), frame).map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -55,10 +63,20 @@ impl ProducerTable {
 
     /// Takes what follows the prefix in a frame.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
-        let frame: ProducerFrame = postcard::from_bytes(frame).map_err(malformed_frame)?;
+        let (frame, extension): (ProducerFrame, _) =
+            postcard::take_from_bytes(frame).map_err(malformed_frame)?;
         let own = self.clients.entry(ClientId(frame.client)).or_default();
         match frame.content {
-            Content::Name(name, producer) => {
+            Content::Name(name, mut producer) => {
+                if !extension.is_empty() {
+                    let (mark, offsets): (_, Vec<_>) =
+                        postcard::from_bytes(extension).map_err(malformed_frame)?;
+                    let producer = Arc::make_mut(&mut producer);
+                    producer.mark = mark;
+                    for (receipt, offset) in producer.receipts.iter_mut().zip(offsets) {
+                        receipt.offset = offset;
+                    }
+                }
                 self.len += usize::from(own.names.insert(name, producer).is_none());
             }
             Content::Deletions(deleted_in) => own.deleted_in = deleted_in,

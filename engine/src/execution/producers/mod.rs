@@ -1,7 +1,7 @@
 //! The producer table: the names under which clients append in sequence (protocol.md section 15).
 //! This is replicated state.
 //!
-//! *Memory.* A name takes up to 8 KiB: 64 receipts, 16 of them with replies.
+//! *Memory.* A name takes up to 9 KiB: 64 receipts, 16 of them with replies, and a mark.
 
 mod image;
 pub(crate) mod wire;
@@ -53,6 +53,9 @@ struct NamedProducer {
     next: u64,
     /// The oldest first.
     receipts: VecDeque<Receipt>,
+    /// That of the last append. Snapshots have it in their [extension](image).
+    #[serde(skip)]
+    mark: Vec<u8>,
 }
 
 /// What the table remembers of an append, to answer its repeat.
@@ -63,12 +66,26 @@ pub(super) struct Receipt {
     pub checksum: [u8; 16],
     pub first: Place,
     pub reply: Option<Box<[u8]>>,
+    /// Snapshots have it in their [extension](image).
+    #[serde(skip)]
+    pub offset: Option<u64>,
 }
 
 impl ProducerTable {
     /// The next sequence of the name. None if the append is fenced.
     pub fn next(&self, client: ClientId, head: &NamedAppend<'_>) -> Option<u64> {
         self.held(client, head).map(|producer| producer.next)
+    }
+
+    /// Empty if the name's last append had none.
+    pub fn mark(&self, client: ClientId, name: &str) -> &[u8] {
+        self.get(client, name).map_or(&[], |it| &it.mark)
+    }
+
+    /// The offset of the append with this sequence, while its receipt stays.
+    pub fn offset_of(&self, client: ClientId, head: &NamedAppend<'_>) -> Option<u64> {
+        let mut receipts = self.held(client, head)?.receipts.iter();
+        receipts.find(|it| it.sequence == head.sequence)?.offset
     }
 
     /// The answer to an append that must not be executed.
@@ -106,7 +123,13 @@ impl ProducerTable {
     }
 
     /// Notes an append without an [objection](Self::objection).
-    pub(super) fn add(&mut self, client: ClientId, head: &NamedAppend<'_>, receipt: Receipt) {
+    pub(super) fn add(
+        &mut self,
+        client: ClientId,
+        head: &NamedAppend<'_>,
+        receipt: Receipt,
+        mark: &[u8],
+    ) {
         let producer = self
             .get_mut(client, head.name)
             .expect("an absent name is fenced");
@@ -115,6 +138,7 @@ impl ProducerTable {
             "a sequence has no gap or overlap"
         );
         producer.next += u64::from(receipt.count);
+        mark.clone_into(&mut producer.mark);
         while producer.receipts.len() >= head.form.receipts() {
             producer.receipts.pop_front();
         }
@@ -284,6 +308,7 @@ impl ProducerTable {
             opened_in: decree.0,
             next: 0,
             receipts: VecDeque::new(),
+            mark: Vec::new(),
         };
         own.names.insert(name.into(), Arc::new(producer));
         self.len += 1;

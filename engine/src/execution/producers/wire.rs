@@ -10,10 +10,12 @@
 
 use std::fmt;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::execution::append_batch::{split_call, write_members};
+use crate::execution::records::answer::Flaw;
 use crate::message::batch::{Request, RequestKind};
 use crate::serialization::prefixed;
 use crate::types::{Seq, SessionId};
@@ -108,28 +110,19 @@ impl NamedAppend<'_> {
 
     /// The call that appends these operations, for [`ClientCore::administer`](crate::client::ClientCore::administer).
     pub fn encode_call(self, operations: &[impl AsRef<[u8]>]) -> Vec<u8> {
-        let mut call = Vec::new();
-        self.write_call(&mut call, |call| write_members(operations, call));
-        call
-    }
-
-    /// Replaces the content of `call` by such a call.
-    pub(crate) fn write_call<T>(
-        self,
-        call: &mut Vec<u8>,
-        add_members: impl FnOnce(&mut Vec<u8>) -> T,
-    ) -> T {
-        ProducerRequest::Append {
-            head: self,
-            checksum: [0; 16],
-        }
-        .to_bytes()[..]
-            .clone_into(call);
+        let head = |checksum| {
+            ProducerRequest::Append {
+                head: self,
+                checksum,
+            }
+            .to_bytes()
+        };
+        let mut call = head([0; 16]);
         let head_bytes = call.len();
-        let added = add_members(call);
-        let checksum = xxh3_128(&call[head_bytes..]).to_le_bytes();
-        call[head_bytes - checksum.len()..head_bytes].copy_from_slice(&checksum);
-        added
+        write_members(operations, &mut call);
+        let head = head(xxh3_128(&call[head_bytes..]).to_le_bytes());
+        call[..head_bytes].copy_from_slice(&head);
+        call
     }
 
     /// The head and the members of such a call. None for any other call.
@@ -141,7 +134,11 @@ impl NamedAppend<'_> {
                 Some(ProducerRequest::Append { .. })
             );
         let mut requests = is_append.then(|| split_call(call, rest))??;
-        for (member, seq) in requests[1..].iter_mut().zip(1..) {
+        let members = requests.iter_mut();
+        for (member, seq) in members
+            .filter(|it| it.kind == RequestKind::Operation)
+            .zip(1..)
+        {
             member.session = SessionId::NONE;
             member.seq = Seq(seq);
         }
@@ -230,6 +227,8 @@ pub enum Refusal {
     /// The client's quota is full. Releases before 0.5.0 do not know this refusal, so it travels as
     /// a detail after `Forbidden`, which they ignore.
     Quota,
+    /// It travels in the same way.
+    Flawed(Flaw),
 }
 
 impl<'a> ProducerAnswer<'a> {
@@ -239,7 +238,7 @@ impl<'a> ProducerAnswer<'a> {
         loop {
             out.clear();
             match self {
-                ProducerAnswer::Refused(detail @ Refusal::Quota) => {
+                ProducerAnswer::Refused(detail @ (Refusal::Quota | Refusal::Flawed(_))) => {
                     let known = ProducerAnswer::Refused(Refusal::Forbidden);
                     postcard::to_extend(&(known, detail), out)
                 }
@@ -256,6 +255,23 @@ impl<'a> ProducerAnswer<'a> {
                 _ => return,
             }
         }
+    }
+
+    /// The same, followed by what only clients of protocol version 5 read, if that fits. A refusal has
+    /// nothing more.
+    pub fn write_with(self, more: Option<impl Serialize>, bytes_max: usize, out: &mut Vec<u8>) {
+        let more = more.filter(|_| !matches!(self, ProducerAnswer::Refused(_)));
+        let more = more.map_or_else(Vec::new, |more| prefixed(&[], &more));
+        self.write(bytes_max.saturating_sub(more.len()), out);
+        if out.len() + more.len() <= bytes_max {
+            out.extend(more);
+        }
+    }
+
+    /// The details behind `Appended`, or the opening behind `Opened`. None before protocol version 5.
+    pub fn more_in<T: DeserializeOwned>(answer: &[u8]) -> Option<T> {
+        let (_, more) = postcard::take_from_bytes::<ProducerAnswer<'_>>(answer).ok()?;
+        postcard::from_bytes(more).ok()
     }
 
     pub fn parse(bytes: &'a [u8]) -> Option<ProducerAnswer<'a>> {

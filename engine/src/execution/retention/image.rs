@@ -32,6 +32,8 @@ struct Extension {
     erasure: Erasure,
     /// Of the expired mark, the kept ones, and the newest decree. Empty if none has one.
     operations_ends: Vec<Option<u32>>,
+    /// Of the same marks.
+    operations: Vec<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,7 +79,9 @@ impl RetentionTable {
         if operations_ends.iter().all(Option::is_none) {
             operations_ends.clear();
         }
+        let operations = head.all_marks().map(|it| it.operations);
         let extension = Extension {
+            operations: operations.take(operations_ends.len()).collect(),
             size: (head.setting.as_mut()).and_then(|it| it.retention.take_size()),
             erasure: self.erasure,
             operations_ends,
@@ -104,8 +108,9 @@ impl RetentionTable {
             setting.retention.add_size(extension.size);
         }
         self.erasure = extension.erasure;
-        for (mark, end) in self.head.all_marks().zip(extension.operations_ends) {
-            mark.operations_end = end;
+        let each = (extension.operations_ends.into_iter()).zip(extension.operations);
+        for (mark, (end, operations)) in self.head.all_marks().zip(each) {
+            (mark.operations_end, mark.operations) = (end, operations);
         }
     }
 }

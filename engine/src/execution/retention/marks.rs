@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::Retention;
 use super::weight::Weight;
+use crate::execution::producers::wire::Place;
 
 /// Two marks are about this fraction of their age apart, in time and in bytes.
 const PRECISION: u64 = 16;
@@ -35,6 +36,9 @@ pub(super) struct Mark {
     /// As in [`Weight`]. Snapshots have it in their [extension](super::image).
     #[serde(skip)]
     pub operations_end: Option<u32>,
+    /// How many operations all decrees of version 5 up to here have. It is in the extension, too.
+    #[serde(skip)]
+    pub operations: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +79,7 @@ impl Marks {
         self.now.decree = decree;
         self.now.operations_end = weight.operations_end;
         self.now.bytes += weight.counted;
+        self.now.operations += weight.operations;
         self.unmarked_waste += weight.wasted;
         if weight.counted > 0 || self.unmarked_waste >= UNMARKED_WASTE_MAX {
             self.mark_newest();
@@ -149,14 +154,37 @@ impl Marks {
 
     /// About what all decrees up to this one count, if those between two marks count alike.
     pub fn bytes_up_to(&self, decree: u64) -> u64 {
+        self.interpolated(decree, |mark| mark.bytes)
+    }
+
+    /// The mark of a place's decree, if operations follow the place there. Known from version 5 on.
+    pub fn unfinished(&self, place: Place) -> Option<Mark> {
+        let (mark, _) = self.around(place.decree);
+        let last_index = mark.operations_end?.saturating_sub(1);
+        (mark.decree == place.decree && place.index < last_index).then_some(mark)
+    }
+
+    /// About how many operations of version 5 follow this place.
+    pub fn operations_after(&self, place: Place) -> u64 {
+        let up_to = |decree| self.interpolated(decree, |mark| mark.operations);
+        let within = self.unfinished(place).map_or(0, |mark| {
+            let indexes = mark.operations_end.unwrap_or(0) - 1 - place.index;
+            let own = mark.operations - up_to(place.decree.saturating_sub(1));
+            // Heads and refused requests have indexes, too.
+            u64::from(indexes).min(own.max(1))
+        });
+        self.now.operations - up_to(place.decree) + within
+    }
+
+    fn interpolated(&self, decree: u64, figure: fn(&Mark) -> u64) -> u64 {
         let (before, after) = self.around(decree);
         let Some(after) = after else {
-            return before.bytes;
+            return figure(&before);
         };
         let passed = u128::from(decree.saturating_sub(before.decree));
-        let share = u128::from(after.bytes - before.bytes) * passed
+        let share = u128::from(figure(&after) - figure(&before)) * passed
             / u128::from(after.decree - before.decree).max(1);
-        before.bytes + u64::try_from(share).expect("a share is less than the whole")
+        figure(&before) + u64::try_from(share).expect("a share is less than the whole")
     }
 
     pub fn expire_up_to(&mut self, mark: Mark) {

@@ -28,6 +28,7 @@ use self::setting::{Retention, RetentionSetting, only_orders};
 use self::weight::Weight;
 use self::wire::{ConsumerId, ConsumerState, RetentionState};
 use crate::configuration::Configuration;
+use crate::execution::producers::wire::Place;
 use crate::types::{ClientId, Decree, Timestamp};
 
 /// Enough for most orders, so that execution allocates nothing.
@@ -263,17 +264,24 @@ impl RetentionTable {
             let (before, after) = marks.around(decree);
             let held = beyond.filter(|_| !is_overrun);
             let next = if is_overrun { Some(before) } else { after };
+            let next = (marks.unfinished(consumer.place)).or(next.filter(|_| decree < newest));
             ConsumerState {
                 id: id.clone(),
                 place: consumer.place,
                 report: consumer.reports.back().cloned(),
                 lag_decrees: newest.saturating_sub(decree),
-                waiting_since: next.filter(|_| decree < newest).map(|mark| mark.time),
+                waiting_since: next.map(|mark| mark.time),
                 held_bytes: held.map_or(0, |last| last.bytes.saturating_sub(before.bytes)),
                 is_overrun,
                 is_diverged: consumer.is_diverged && self.consumers.has_peer(id),
             }
         })
+    }
+
+    /// About how many operations follow this place. None before protocol version 5.
+    pub fn operations_after(&self, place: Place) -> Option<u64> {
+        let marks = &self.head.marks;
+        (marks.now.operations_end).map(|_| marks.operations_after(place))
     }
 
     /// A decree after which the operations count at least `bytes`. None if the marks do not reach that far.

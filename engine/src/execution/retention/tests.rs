@@ -56,7 +56,7 @@ impl Order {
             let weight = Weight {
                 counted,
                 wasted: 1 << 10,
-                operations_end: None,
+                ..Weight::default()
             };
             self.table
                 .on_decree(Decree(self.decree), Timestamp(self.time), weight);

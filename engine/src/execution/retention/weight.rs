@@ -1,7 +1,8 @@
 //! What a decree counts towards a retention in bytes. Only operations that followers get count, so
 //! refused requests and a liar's decrees push nothing out.
 
-use crate::execution::notes::Note;
+use crate::execution::notes::{Delivered, Note};
+use crate::execution::records::annex::Annex;
 use crate::message::batch::Batch;
 
 /// About what the disk holds for each operation, and for each decree with one bundle. Bytes.
@@ -18,32 +19,61 @@ pub(crate) struct Weight {
     pub wasted: u64,
     /// The index after that of its last operation. None before protocol version 5.
     pub operations_end: Option<u32>,
+    /// How many operations it has. 0 before protocol version 5.
+    pub operations: u64,
 }
 
 /// What the executor counts while it runs a decree. That saves most decrees a second pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
-    /// Up to the last one with an operation.
+    /// The requests that it has seen, and their indexes.
     requests: usize,
+    indexes: u32,
+    /// The index after that of the last operation.
+    end: u32,
+    pub operations: u64,
     pub bytes: u64,
 }
 
 impl Tally {
-    /// This many requests hold exactly these operations.
+    /// This many requests end with exactly these operations.
     #[inline]
     pub fn add(&mut self, requests: usize, operations: &[&[u8]]) {
         self.requests += requests;
+        self.indexes += u32::try_from(requests).expect("a bundle has few requests");
+        self.operations += operations.len() as u64;
         for operation in operations {
             self.bytes += operation.len() as u64 + OPERATION_BYTES;
+            self.end = self.indexes;
+        }
+    }
+
+    /// The next request is the annex of an append that runs.
+    pub fn add_annex(&mut self, annex: &Annex<'_>) {
+        self.requests += 1;
+        self.indexes += annex.compressed.map_or(1, |it| it.count);
+        self.bytes += annex.counted_bytes();
+        if let Some(compressed) = annex.compressed {
+            self.operations += u64::from(compressed.count);
+            self.end = self.indexes;
         }
     }
 
     fn of(note: &Note, batch: &Batch) -> Tally {
         let mut tally = Tally::default();
-        note.operations_in(batch, |index, _, operation| {
-            tally.add(index as usize + 1 - tally.requests, &[operation]);
+        note.walk(batch, |index, _, delivered| {
+            tally.indexes = index;
+            match delivered {
+                Delivered::Operation(operation) => tally.add(1, &[operation]),
+                Delivered::Annex { annex, .. } => tally.add_annex(&annex),
+            }
         });
         tally
+    }
+
+    #[cfg(test)]
+    fn results(self) -> (u32, u64, u64) {
+        (self.end, self.operations, self.bytes)
     }
 
     fn covers(self, note: &Note, batch: &Batch) -> bool {
@@ -62,7 +92,11 @@ impl Weight {
             Tally::of(note, batch)
         };
         #[cfg(test)]
-        assert_eq!(tally, Tally::of(note, batch), "both ways agree");
+        assert_eq!(
+            tally.results(),
+            Tally::of(note, batch).results(),
+            "both ways agree"
+        );
         let mut counted = tally.bytes;
         if counted > 0 {
             counted += DECREE_BYTES;
@@ -71,7 +105,8 @@ impl Weight {
         Weight {
             counted,
             wasted: (stored as u64).saturating_sub(counted),
-            operations_end: u32::try_from(tally.requests).ok(),
+            operations_end: Some(tally.end),
+            operations: tally.operations,
         }
     }
 }

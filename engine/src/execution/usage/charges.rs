@@ -26,6 +26,10 @@ impl Charges {
         }
     }
 
+    pub fn add_counted(&mut self, client: ClientId, bytes: u64) {
+        self.of(client).appended_bytes += bytes;
+    }
+
     /// Counts requests with this content that have appended nothing.
     pub fn add_other(&mut self, client: ClientId, requests: &[&[u8]]) {
         let charge = self.of(client);

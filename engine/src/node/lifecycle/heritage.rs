@@ -5,8 +5,10 @@ use std::sync::Arc;
 use twostep_protocol::__private::{Ancestry, Rule};
 
 use super::backup::Backup;
+use crate::configuration::Configuration;
+use crate::execution::founding::Founding;
+use crate::execution::retention::setting::nonce_for_order;
 use crate::node::setup::cluster::ClusterFile;
-use crate::node::setup::order_only::marked;
 
 /// What a new cluster takes over from an earlier one, besides the state.
 #[derive(Clone, Debug)]
@@ -14,6 +16,7 @@ pub struct Heritage {
     pub version: u32,
     /// Whether it is made with `--order`.
     pub only_orders: bool,
+    pub founding: Founding,
     ancestry: Option<Ancestry>,
 }
 
@@ -24,6 +27,7 @@ impl Heritage {
         Heritage {
             version,
             only_orders: false,
+            founding: Founding::default(),
             ancestry,
         }
     }
@@ -39,6 +43,7 @@ impl Heritage {
         Heritage {
             version,
             only_orders: false,
+            founding: Founding::default(),
             ancestry,
         }
     }
@@ -50,8 +55,12 @@ impl Heritage {
     /// The file of a new cluster, which has this heritage.
     pub fn given_to(&self, file: ClusterFile) -> ClusterFile {
         let mut first = (*file.configuration).clone().with_version(self.version);
+        let mut nonce = self.founding.mark(first.nonce());
         if self.only_orders {
-            first = marked(&first);
+            nonce = nonce_for_order(nonce);
+        }
+        if nonce != first.nonce() {
+            first = with_nonce(&first, nonce);
         }
         if let Some(ancestry) = self.ancestry.clone() {
             first = ancestry.continued_by(first);
@@ -61,4 +70,18 @@ impl Heritage {
             ..file
         }
     }
+}
+
+fn with_nonce(first: &Configuration, nonce: [u8; 16]) -> Configuration {
+    Configuration::new(
+        first.model(),
+        first.f(),
+        first.members().to_vec(),
+        *first.limits(),
+        first.admission(),
+        nonce,
+    )
+    .and_then(|it| it.with_clients((**first.clients()).clone(), (**first.admins()).clone()))
+    .expect("no check depends on the nonce")
+    .with_version(first.version())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::owners::{Owners, percent_encoded};
 use super::status::NodeStatus;
 use crate::execution::members::Members;
+use crate::execution::producers::wire::Place;
 use crate::execution::retention::setting::{Retention, RetentionSetting};
 use crate::execution::retention::wire::ConsumerState;
 use crate::types::ClientId;
@@ -19,6 +20,7 @@ const BYTES: &str = "keeping.bytes";
 const HOLD: &str = "keeping.consumer_hold";
 /// The id of a consumer, a dot and the name of a figure follow.
 const NAMED: &str = "keeping.consumer.";
+const LAG_OPERATIONS: &str = "lag_operations";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConsumersStatus {
@@ -37,6 +39,8 @@ pub(crate) struct NamedConsumer {
     /// `NAME@CLIENT`. The name is percent-encoded, so it is safe in labels, pages and terminals.
     pub id: String,
     pub lag_decrees: u64,
+    /// An estimate. None before protocol version 5.
+    pub lag_operations: Option<u64>,
     pub lag_seconds: u64,
     pub held_bytes: u64,
     /// Each is 0 or 1.
@@ -53,6 +57,7 @@ impl ConsumersStatus {
     pub fn new(
         setting: Option<RetentionSetting>,
         mut all: Vec<ConsumerState>,
+        operations_after: impl Fn(Place) -> Option<u64>,
         members: &Members,
         now: Duration,
     ) -> ConsumersStatus {
@@ -64,6 +69,7 @@ impl ConsumersStatus {
                 one.is_overrun,
                 one.is_diverged,
                 one.lag_decrees,
+                one.waiting_since.is_some(),
             ))
         });
         let shown = in_turns(&all, members);
@@ -76,6 +82,7 @@ impl ConsumersStatus {
                     ClientId(one.id.client)
                 ),
                 lag_decrees: one.lag_decrees,
+                lag_operations: operations_after(one.place),
                 lag_seconds: now.saturating_sub(since).as_secs(),
                 held_bytes: one.held_bytes,
                 overrun: one.is_overrun.into(),
@@ -112,6 +119,7 @@ impl ConsumersStatus {
         for id in ids.take(NAMED_MAX) {
             let mut one = NamedConsumer {
                 id: id.to_owned(),
+                lag_operations: get(&format!("{NAMED}{id}.{LAG_OPERATIONS}")),
                 ..NamedConsumer::default()
             };
             for (name, figure) in one.figures() {
@@ -133,6 +141,9 @@ impl ConsumersStatus {
         all.extend(self.owners.counters());
         for mut one in self.named {
             let id = std::mem::take(&mut one.id);
+            all.extend(
+                (one.lag_operations).map(|it| (format!("{NAMED}{id}.{LAG_OPERATIONS}"), it)),
+            );
             all.extend(
                 one.figures()
                     .map(|(name, it)| (format!("{NAMED}{id}.{name}"), *it)),
@@ -190,11 +201,13 @@ impl NamedConsumer {
     fn line(&self, owners: &Owners) -> String {
         let owner = owners.remark(self.id.rsplit('@').next().unwrap_or_default());
         format!(
-            "consumer {}{owner}: lags {} decrees and {} s, holds {} bytes{}{}",
+            "consumer {}{owner}: lags {} decrees and {} s, holds {} bytes{}{}{}",
             self.id,
             self.lag_decrees,
             self.lag_seconds,
             self.held_bytes,
+            (self.lag_operations)
+                .map_or_else(String::new, |it| format!(", about {it} operations wait")),
             if self.overrun > 0 { ", OVERRUN" } else { "" },
             if self.diverged > 0 {
                 ", DIGEST DIFFERS"
@@ -252,7 +265,6 @@ pub fn status_lines(known: &[&NodeStatus]) -> Option<String> {
 mod tests {
     use super::*;
     use crate::execution::members::{MembersFrame, Owner};
-    use crate::execution::producers::wire::Place;
     use crate::execution::retention::wire::ConsumerId;
     use crate::node::observe::testing::sound;
 
@@ -286,9 +298,10 @@ mod tests {
             .map(|number| consumer(1, number))
             .chain([consumer(2, 5)]);
         let mut status = sound(0, 1);
-        status
-            .counters
-            .extend(ConsumersStatus::new(None, all.collect(), &members, Duration::ZERO).counters());
+        status.counters.extend(
+            ConsumersStatus::new(None, all.collect(), |_| None, &members, Duration::ZERO)
+                .counters(),
+        );
         let lines = status_lines(&[&status]).unwrap();
         let expected = format!("consumer 5@{} (Müller & Co.): lags 5", ClientId([2; 16]));
         assert!(lines.contains(&expected), "{lines}");

@@ -49,6 +49,7 @@ impl KeptOrder {
         ConsumersStatus::new(
             setting,
             all,
+            |place| self.recent.retention().operations_after(place),
             &self.members(),
             wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default(),
         )

@@ -64,6 +64,7 @@ enum Wanted {
         next: u64,
         below: u64,
         has_bodies: bool,
+        decompresses: bool,
     },
     Change {
         keys: Keys,
@@ -116,6 +117,7 @@ impl<L: Copy + Ord> HeldQuestions<L> {
                 below,
                 has_bodies,
                 is_anew,
+                decompresses,
             } => {
                 let next = match before {
                     Some(Wanted::Decrees { next, .. }) if !is_anew => next.max(from),
@@ -129,6 +131,7 @@ impl<L: Copy + Ord> HeldQuestions<L> {
                         next,
                         below,
                         has_bodies,
+                        decompresses,
                     }),
                 )
             }
@@ -211,6 +214,7 @@ impl<L: Copy + Ord> HeldQuestions<L> {
                     next,
                     below,
                     has_bodies,
+                    decompresses,
                 } = &mut held.wanted
                 else {
                     continue;
@@ -223,7 +227,8 @@ impl<L: Copy + Ord> HeldQuestions<L> {
                     {
                         break;
                     }
-                    let sent = send_decree(net, *asker, &self.recent, *next, *has_bodies);
+                    let sent =
+                        send_decree(net, *asker, &self.recent, *next, *has_bodies, *decompresses);
                     bytes_left = bytes_left.saturating_sub(MESSAGE_BYTES + sent.unwrap_or(0));
                     *next = sent.map_or(end, |_| *next + 1);
                     ended.extend(sent.is_none().then_some(*asker));
@@ -263,6 +268,7 @@ fn send_decree<L: Copy>(
     recent: &SharedDecrees,
     decree: u64,
     has_body: bool,
+    decompresses: bool,
 ) -> Option<usize> {
     let recent = recent.lock();
     // The server decides who may still read an expired decree.
@@ -270,6 +276,7 @@ fn send_decree<L: Copy>(
     let one = one.map(|(one, _)| one);
     let one = match one.filter(|one| one.note.assembled_bytes() <= ASSEMBLED_BYTES_MAX) {
         _ if recent.clients.is_order_withheld(asker.client) => Err(Content::Withheld),
+        _ if !decompresses && recent.offsets.compressed.contains(&decree) => Err(Content::Withheld),
         one => one.cloned().ok_or(Content::Busy),
     };
     let executed = recent.executed;

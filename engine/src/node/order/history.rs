@@ -32,7 +32,7 @@ impl History {
         }
     }
 
-    fn note(&mut self, decree: u64) -> Option<(Note, Option<Link>)> {
+    pub(super) fn note(&mut self, decree: u64) -> Option<(Note, Option<Link>)> {
         let recent = self.order.recent.lock();
         let in_memory = recent
             .get(decree)

@@ -34,6 +34,7 @@ mod in_memory;
 mod job;
 mod keeper;
 mod notes_index;
+mod offsets;
 mod opening;
 mod part;
 mod part_writer;

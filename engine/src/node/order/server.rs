@@ -71,6 +71,9 @@ impl Server {
             Asked::Inquiry(Inquiry::RestOfDecree { decree, index }) => {
                 encoded(&recent.retention().rest_of_decree(Place { decree, index }))
             }
+            Asked::Inquiry(Inquiry::OffsetAfter { decree, index }) => {
+                self.history.offset_after(Place { decree, index })
+            }
             Asked::Inquiry(Inquiry::Summaries { below }) => self.summaries(below),
             Asked::Inquiry(Inquiry::Certificates { from, below }) => {
                 encoded(&self.history.certificates(from..below, PIECE_BYTES_MAX / 2))

@@ -1,8 +1,6 @@
 //! A cluster that was made with `--order`: its nodes run no state machine, and keep the order on disk.
 
 use super::tunables::{Durability, NodeOptions, StateMachineKind};
-use crate::configuration::Configuration;
-use crate::execution::retention::setting::nonce_for_order;
 
 /// Gives `options` the state machine of such a cluster. `chosen` has the keys that the operator has set.
 ///
@@ -19,19 +17,4 @@ pub fn fit_to_order(options: &mut NodeOptions, chosen: &[&str]) -> Result<(), St
     }
     options.state_machine = StateMachineKind::Null;
     Ok(())
-}
-
-/// The same first epoch, with the mark of `--order` in its nonce.
-pub(crate) fn marked(first: &Configuration) -> Configuration {
-    Configuration::new(
-        first.model(),
-        first.f(),
-        first.members().to_vec(),
-        *first.limits(),
-        first.admission(),
-        nonce_for_order(first.nonce()),
-    )
-    .and_then(|it| it.with_clients((**first.clients()).clone(), (**first.admins()).clone()))
-    .expect("no check depends on the nonce")
-    .with_version(first.version())
 }

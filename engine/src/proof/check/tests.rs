@@ -6,8 +6,10 @@ use twostep_protocol::__private::name_client;
 use super::*;
 use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Limits};
-use crate::message::batch::{Bundle, BundleWriter, Request};
-use crate::types::Timestamp;
+use crate::execution::link::Link;
+use crate::execution::notes::Note;
+use crate::message::batch::{Bundle, BundleWriter, Request, RequestKind};
+use crate::types::{ClientId, Seq, SessionId, Timestamp};
 
 const KEYS: ClientId = ClientId([1; 16]);
 const NAMED: ClientId = ClientId([2; 16]);
@@ -32,9 +34,15 @@ fn sender(kind: RequestKind, version: u32, skipped: Option<Vec<u32>>) -> ClientI
         ..Note::default()
     });
     let mut shown = None;
-    Proven::default().add(Decree(2), version, (&batch, note.as_ref()), &mut |one| {
+    let link = Link {
+        before: Digest::ZERO,
+        outcome: Digest::ZERO,
+    };
+    let marks = note.map(|note| (note, link));
+    let added = Proven::default().add(Decree(2), version, (batch, marks), &mut |one| {
         shown = Some(one.client);
     });
+    assert!(added.is_ok());
     shown.unwrap()
 }
 

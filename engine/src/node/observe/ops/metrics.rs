@@ -140,6 +140,7 @@ const OF_CONSUMERS: &[Metric<ConsumersStatus>] = &[
 #[rustfmt::skip]
 const OF_CONSUMER: &[Metric<NamedConsumer>] = &[
     (Gauge, "consumer_lag_decrees", "Decrees from a consumer's cursor to the newest operation.", |c| count(c.lag_decrees)),
+    (Gauge, "consumer_lag_operations", "About how many operations follow a consumer's cursor.", |c| count(c.lag_operations?)),
     (Gauge, "consumer_lag_seconds", "The approximate age of a consumer's next operation.", |c| count(c.lag_seconds)),
     (Gauge, "consumer_held_bytes", "Bytes kept for a consumer beyond the retention.", |c| count(c.held_bytes)),
     (Gauge, "consumer_overrun", "Whether the retention has passed a consumer's cursor.", |c| count(c.overrun)),

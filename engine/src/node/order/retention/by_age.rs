@@ -103,10 +103,7 @@ impl AgeLimit {
             return false;
         }
         let limits = *self.history.order.configuration().limits();
-        self.history.decree(decree, &limits).is_none_or(|one| {
-            let mut has_any = false;
-            one.operations(|_, _, _| has_any = true);
-            has_any
-        })
+        let read = self.history.decree(decree, &limits);
+        read.is_none_or(|one| !one.indexes().is_empty())
     }
 }

@@ -61,8 +61,7 @@ fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     file_system::open(&snapshot, Access::CreateNew).unwrap();
     let weight = Weight {
         counted: 100,
-        wasted: 0,
-        operations_end: None,
+        ..Weight::default()
     };
     for decree in (1..=30).map(Decree) {
         let mut table = order.recent.retention();

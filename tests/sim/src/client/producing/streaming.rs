@@ -104,7 +104,7 @@ impl Streamer {
             ),
             "the only writer of a generation gave up with {refusal:?}"
         );
-        while let Some(Settled { count, fate }) = self.pipeline.take_settled() {
+        while let Some(Settled { count, fate, .. }) = self.pipeline.take_settled() {
             for (offset, call) in (0..).zip(self.unsettled.drain(..count)) {
                 records.appends[call].ended = Some(Moment(now.0));
                 match fate {
