@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use twostep_engine::__private::producers::{Form, Generation, NamedAppend, Names, Produced};
+use twostep_engine::__private::records::Content;
 use twostep_engine::store::key_value::Operation;
 use twostep_engine::{Client, ClientFolder, ProducerError, SessionPool, proof};
 
@@ -40,7 +41,8 @@ impl Writer {
             sequence,
             form: Form::Batch,
         };
-        block_on(Names::of(&self.sessions).append(head, &[increment(by)]))
+        let operations = [increment(by)];
+        block_on(Names::of(&self.sessions).append(head, &Content::of_operations(&operations)))
     }
 }
 

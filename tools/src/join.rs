@@ -16,6 +16,7 @@ use twostep_net::Address;
 
 use crate::admin::{Ownership, confirm, in_words, who_controls};
 use crate::fingerprint::fingerprint;
+use crate::founding;
 use crate::node::{self, NodeArgs};
 use crate::output::quoted;
 
@@ -115,6 +116,7 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
         in_words(configuration)
     );
     show_control(dir, configuration);
+    founding::show(configuration);
     show_file(&cluster);
     let dir = quoted(dir);
     if let Some(old_files) = old_files {

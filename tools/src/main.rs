@@ -37,6 +37,7 @@ mod doctor;
 mod exit;
 mod fingerprint;
 mod follow;
+mod founding;
 mod gateway;
 mod guarded;
 mod help;

@@ -20,6 +20,7 @@ use twostep_engine::types::NodeId;
 
 use crate::arguments::TentativeFlag;
 use crate::backup::{check, describe, faults_in_words, progress};
+use crate::founding::{self, CompressionFlag, restored_now};
 use crate::testnet::TestnetArgs;
 
 /// The copy of the backup, within the directory of the new cluster, until the learners have it.
@@ -39,6 +40,8 @@ pub struct RestoreArgs {
     /// version 2 backup
     #[arg(long)]
     upgrade: bool,
+    #[command(flatten)]
+    compression: CompressionFlag,
     #[command(flatten)]
     restore: RestoreFlags,
     #[command(flatten)]
@@ -101,14 +104,17 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
     check_unused(&args.cluster.dir).context(NOT_MADE)?;
     let mut salvage = args.restore.settle(&args.backup)?;
     let version = args.upgrade.then_some(PROTOCOL_VERSION);
-    let heritage = args
+    let mut heritage = args
         .restore
         .begin(&mut plan, &salvage, version, args.cluster.tentative);
     let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
     let inherited = salvage.bequeath(&mut plan.options, &chosen);
     inherited.map_err(|why| anyhow!("{}: {why}", args.backup[0].display()))?;
+    let machine = plan.options.state_machine;
+    args.compression.apply(&mut heritage, machine)?;
     let configuration = create(&args.cluster.dir, &plan, &heritage, &salvage)?;
     print_notice!("This is a new cluster. Its nodes and admins have new keys.");
+    founding::show(&configuration);
     let needed = salvage.cluster().configuration.admins().needed;
     if configuration.admins().needed < needed {
         print_notice!(
@@ -323,7 +329,7 @@ impl RestoreFlags {
             );
         }
         if self.new_order {
-            return Heritage::at_version(version);
+            return restored_now(Heritage::at_version(version));
         }
         let heritage = salvage.heritage(version);
         if heritage.continues_order() {
@@ -335,7 +341,7 @@ impl RestoreFlags {
                 "A cluster of protocol version {version} begins a new order. To continue that of the backup, make the cluster with `twostep restore --upgrade`, which makes all keys on one machine."
             );
         }
-        heritage
+        restored_now(heritage)
     }
 
     /// Older protocol versions must suit the nodes of older releases, which keep no clients.

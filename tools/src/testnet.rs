@@ -15,6 +15,7 @@ use twostep_engine::quorum::FaultModel;
 
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, snapshot_bytes};
 use crate::exit::{Failure, Status};
+use crate::founding::{self, CompressionFlag};
 
 // `restore` and `migrate` share the flags of `cluster`. They lack `--order`, because they continue
 // what the old cluster was.
@@ -25,6 +26,8 @@ pub struct NewTestnetArgs {
     /// `twostep cluster set retention=…`
     #[arg(long)]
     order: bool,
+    #[command(flatten)]
+    compression: CompressionFlag,
     /// In mode fab or crash: make learners and acceptors separate nodes, so that no acceptor runs the
     /// state machine. This is the architecture of "Fast Byzantine Paxos". Use it to run the
     /// acceptors on small machines. It turns --tentative off
@@ -125,6 +128,8 @@ pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
         fit_to_order(&mut plan.options, &chosen).map_err(|why| Failure(Status::Usage, why))?;
         heritage.only_orders = true;
     }
+    let machine = plan.options.state_machine;
+    args.compression.apply(&mut heritage, machine)?;
     let made = create_in_layout(&cluster.dir, &plan, layout, &heritage);
     let configuration = made.context("no cluster was made")?;
     cluster.print_next_steps(&plan, &configuration);
@@ -137,6 +142,7 @@ pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
             "The cluster keeps each operation for seven days. `twostep cluster set retention=…` changes that."
         );
     }
+    founding::show(&configuration);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -14,6 +14,7 @@ use twostep_engine::configuration::Successor;
 use twostep_engine::node::program::explained;
 use twostep_engine::types::NodeId;
 
+use super::agreed::Agreed;
 use super::change_file::{NUMBER_TAKEN, check_is_admin, lacks_signatures};
 use super::copies::wait_for_copies;
 use super::edits_file::SignedEdits;
@@ -24,7 +25,6 @@ use super::ordering::{has_rights, page};
 use super::ownership::Ownership;
 use super::quota;
 use super::refusals::{refusal_as_error, refused};
-use super::repair_rate::{self, RepairRate};
 use super::survey::Survey;
 use super::usage::usage_of;
 use super::waiting::{Waiting, wait_for_epoch};
@@ -205,8 +205,10 @@ async fn holds(
                     .quota_bytes
                     == *bytes
             }
-            Edit::SetRepairRate { bytes_per_s } => {
-                RepairRate::ask(session).await?.0 == *bytes_per_s
+            Edit::SetRepairRate { .. }
+            | Edit::SetCompression { .. }
+            | Edit::SetOperationLimit { .. } => {
+                Agreed::ask(session).await?.map(Agreed::edit).contains(edit)
             }
             Edit::AddMember { name } => ownership.members.contains_key(name),
             Edit::AssignClient { client, owner } => {
@@ -249,10 +251,8 @@ fn show_done(edits: &[Edit]) -> ExitCode {
 }
 
 fn show_settings(edits: &[Edit]) -> ExitCode {
-    for edit in edits {
-        if let Edit::SetRepairRate { bytes_per_s } = edit {
-            print_line!("{} = {}", repair_rate::KEY, RepairRate(*bytes_per_s));
-        }
+    for setting in edits.iter().filter_map(Agreed::set_by) {
+        print_line!("{setting}");
     }
     ExitCode::SUCCESS
 }

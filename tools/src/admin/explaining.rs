@@ -10,9 +10,9 @@ use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClientFolder, ClusterFile};
 use twostep_engine::types::NodeId;
 
+use super::agreed::Agreed;
 use super::ownership::Ownership;
 use super::quota::Quota;
-use super::repair_rate::{self, RepairRate};
 use super::{control, epochs};
 
 pub fn show_change(file: &ClusterFile, change: &Change, ownership: &Ownership) -> Result<()> {
@@ -58,8 +58,10 @@ pub fn show_edits(folder: &ClientFolder, edits: &[Edit], before: &Ownership) -> 
                     }
                 }
             }
-            Edit::SetRepairRate { bytes_per_s } => {
-                print_notice!("  {} = {}", repair_rate::KEY, RepairRate(*bytes_per_s));
+            Edit::SetRepairRate { .. }
+            | Edit::SetCompression { .. }
+            | Edit::SetOperationLimit { .. } => {
+                Agreed::set_by(edit).into_iter().for_each(Agreed::explain);
             }
             Edit::AddMember { name }
                 if !before.members.is_empty() && !before.members.contains_key(name) =>

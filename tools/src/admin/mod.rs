@@ -6,6 +6,7 @@
 //! add MEMBER --out change.toml ──► sign change.toml (each admin) ──► submit change.toml
 //! ```
 
+mod agreed;
 mod change_file;
 mod clients;
 mod control;
@@ -45,12 +46,13 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::__private::quotas;
 use twostep_engine::client::AdminError;
 use twostep_engine::message::admin::{Change, ChangeRefused};
 use twostep_engine::types::NodeId;
 use twostep_net::Address;
 
+use self::agreed::Agreed;
+pub use self::agreed::COMPRESSION_WARNING;
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
 pub use self::control::who_controls;
@@ -154,7 +156,9 @@ enum ClusterCommand {
         /// The settings to change. `retention=7d|500GiB|7d,500GiB|forever` sets how long operations
         /// stay readable. `consumer_hold=SIZE` sets how much more the cluster keeps for a lagging named
         /// consumer. `repair_rate=SIZE|none` bounds the bytes per second that each node fetches for
-        /// its repair. `f=N` and `mode=fab|lean|crash` set the fault tolerance. `version=N` and
+        /// its repair. `compression=on|off` lets producers compress their batches.
+        /// `operation_bytes_max=SIZE|none` limits each operation, with its key and headers.
+        /// `f=N` and `mode=fab|lean|crash` set the fault tolerance. `version=N` and
         /// `release=N` complete an upgrade. `time=now` resets the agreed time to this machine's
         /// clock if it has run ahead. `skip_block=HEIGHT` drops the transactions of a block that
         /// the ABCI application cannot execute. You can also set any limit in the cluster file,
@@ -342,11 +346,10 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(wanted) = retention::Wanted::of(settings, add.len())? {
                 return retention::propose(connection, &wanted, how);
             }
-            if let ([Setting::RepairRate(rate)], []) = (&settings[..], &add[..]) {
-                edits::check_cluster(connection, repair_rate::KEY)?;
-                let all = vec![quotas::Edit::SetRepairRate {
-                    bytes_per_s: rate.0,
-                }];
+            let agreed: Option<Vec<_>> = settings.iter().map(Setting::agreed).collect();
+            if let (Some(agreed), []) = (agreed, &add[..]) {
+                edits::check_cluster(connection, agreed[0].key())?;
+                let all = agreed.into_iter().map(Agreed::edit).collect();
                 return edits::propose(connection, edits::changes(connection)?, all, how);
             }
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {

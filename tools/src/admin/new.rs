@@ -25,6 +25,7 @@ use super::founders::{self, OwnedKeys};
 use super::ownership::Ownership;
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 use crate::backup::progress;
+use crate::founding::{self, CompressionFlag};
 use crate::restore::RestoreFlags;
 
 #[derive(Args)]
@@ -48,6 +49,8 @@ pub struct NewArgs {
     /// `twostep cluster set retention=…`
     #[arg(long = "order", conflicts_with = "backup")]
     only_orders: bool,
+    #[command(flatten)]
+    compression: CompressionFlag,
     /// The consensus protocol. It determines which faults the cluster tolerates, and how many nodes
     /// it needs
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
@@ -147,6 +150,8 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         None => Heritage::at_version(twostep_engine::configuration::PROTOCOL_VERSION),
     };
     heritage.only_orders = args.only_orders;
+    let machine = plan.options.state_machine;
+    args.compression.apply(&mut heritage, machine)?;
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }
@@ -176,6 +181,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         in_words(configuration)
     );
     print_line!("{}", organisations_in_words(&args.members, f, mode));
+    founding::show(configuration);
     print_notice!(
         "{} of {admins} admins must sign a change. Give {out} to everybody. Each lets its folders join, compares the fingerprint, \
          and starts its nodes:\n  twostep join DIR --cluster {out}\n  twostep node --config DIR/config.toml",

@@ -72,6 +72,9 @@ pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: us
         ClusterRefusal::BadEpoch => {
             "the next epoch does not fit the present one, or names keys that were replaced; make the change anew"
         }
+        ClusterRefusal::ExternalMachine => {
+            "compression is not available with an external state machine, such as an ABCI application"
+        }
         ClusterRefusal::Withheld => "this client may not read the order",
     };
     refused(why).into()

@@ -3,15 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use anyhow::{Result, bail};
-use twostep_engine::__private::quotas::{
-    ClusterAnswer, ClusterRequest, REPAIR_BYTES_PER_S_MIN, call_cluster,
-};
+use twostep_engine::__private::quotas::REPAIR_BYTES_PER_S_MIN;
 use twostep_engine::__private::retention::Retention;
-use twostep_engine::client::Session;
 use twostep_engine::node::units;
-
-pub const KEY: &str = "repair_rate";
 
 /// In bytes per second. Its text is a size with an optional `/s`, or `none`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,16 +34,6 @@ impl fmt::Display for RepairRate {
         match self.0 {
             Some(bytes) => write!(f, "{}/s", Retention::Bytes(bytes)),
             None => f.write_str("none"),
-        }
-    }
-}
-
-impl RepairRate {
-    /// The cluster must have protocol version 5 or later.
-    pub async fn ask(session: &Session) -> Result<RepairRate> {
-        match call_cluster(session, &ClusterRequest::ShowSettings).await? {
-            ClusterAnswer::Settings(settings) => Ok(RepairRate(settings.repair_bytes_per_s)),
-            other => bail!("the cluster answered {other:?} in place of its settings"),
         }
     }
 }

@@ -13,7 +13,7 @@ use twostep_engine::node::file::unknown_key;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::Timestamp;
 
-use super::repair_rate::{self, RepairRate};
+use super::agreed::{self, Agreed};
 use crate::arguments::{Mode, snapshot_bytes};
 
 /// The keys that are no limits.
@@ -26,7 +26,9 @@ const KEYS: &[&str] = &[
     "skip_block",
     "retention",
     "consumer_hold",
-    repair_rate::KEY,
+    agreed::REPAIR_RATE,
+    agreed::COMPRESSION,
+    agreed::OPERATION_LIMIT,
 ];
 
 /// The limits that can only grow.
@@ -47,8 +49,8 @@ pub enum Setting {
     /// These two stand apart from the others, and end no epoch.
     Retention(Retention),
     ConsumerHold(u64),
-    /// It stands alone, and ends no epoch.
-    RepairRate(RepairRate),
+    /// These stand apart from the others too, and end no epoch.
+    Agreed(Agreed),
 }
 
 impl FromStr for Setting {
@@ -65,7 +67,12 @@ impl FromStr for Setting {
             "skip_block" => Setting::SkipBlock(value.parse().map_err(no_number)?),
             "retention" => Setting::Retention(value.parse()?),
             "consumer_hold" => Setting::ConsumerHold(twostep_engine::node::units::size(value)?),
-            repair_rate::KEY => Setting::RepairRate(value.parse()?),
+            agreed::REPAIR_RATE => Setting::Agreed(Agreed::RepairRate(value.parse()?)),
+            agreed::OPERATION_LIMIT => Setting::Agreed(Agreed::OperationLimit(value.parse()?)),
+            agreed::COMPRESSION => match value {
+                "on" | "off" => Setting::Agreed(Agreed::Compression(value == "on")),
+                _ => return Err("expected compression=on or compression=off".to_owned()),
+            },
             "time" if value == "now" => Setting::Time,
             "time" => return Err("expected time=now: the clock of this machine".to_owned()),
             "mode" => {
@@ -89,6 +96,13 @@ impl FromStr for Setting {
 }
 
 impl Setting {
+    pub fn agreed(&self) -> Option<Agreed> {
+        match self {
+            Setting::Agreed(setting) => Some(*setting),
+            _ => None,
+        }
+    }
+
     /// Whether the cluster has this value.
     pub fn holds(&self, now: &Configuration) -> bool {
         match self {
@@ -100,7 +114,7 @@ impl Setting {
             Setting::Time
             | Setting::SkipBlock(_)
             | Setting::Retention(_)
-            | Setting::RepairRate(_)
+            | Setting::Agreed(_)
             | Setting::ConsumerHold(_) => false,
         }
     }
@@ -127,7 +141,7 @@ impl Setting {
             // The encoding of the successor says it.
             Setting::Time => {}
             Setting::SkipBlock(_) => bail!("give skip_block a command of its own"),
-            Setting::RepairRate(_) => bail!("give repair_rate a command of its own"),
+            Setting::Agreed(setting) => bail!("give {} a command of its own", setting.key()),
             Setting::Retention(_) | Setting::ConsumerHold(_) => {
                 bail!("give the retention a command of its own")
             }

@@ -11,8 +11,8 @@ use twostep_engine::__private::retention::RetentionRequest;
 use twostep_engine::client::SessionPool;
 use twostep_engine::node::{ClusterFile, roles_in_words};
 
+use super::agreed::Agreed;
 use super::ownership::Ownership;
-use super::repair_rate::{self, RepairRate};
 use super::survey::Survey;
 use super::waiting::Waiting;
 use super::{control, epochs};
@@ -27,9 +27,9 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
     let fingerprint = fingerprint(&ClusterFile::load(&folder.cluster.path)?);
     let survey = Survey::take(client.cluster(), transport);
     let waiting = Waiting::ask(&session).await;
-    let repair_rate = match Rule::ClusterRequests.holds_in(client.configuration().version()) {
-        true => RepairRate::ask(&session).await?,
-        false => RepairRate(None),
+    let agreed = match Rule::ClusterRequests.holds_in(client.configuration().version()) {
+        true => Agreed::ask(&session).await?,
+        false => Agreed::defaults(),
     };
     let ownership = Ownership::ask(client, &session).await?;
     // The pool may open a session of its own, and the client may be limited to one.
@@ -43,7 +43,9 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
         let mut shown = to_json(&survey, &ownership, waiting?.is_some());
         shown["retention"] = retention.map(|it| it.retention.to_string()).into();
         shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
-        shown[repair_rate::KEY] = repair_rate.0.into();
+        for setting in agreed {
+            shown[setting.key()] = setting.json_value();
+        }
         shown["fingerprint"] = fingerprint.to_string().into();
         print_line!("{shown}");
         return Ok(ExitCode::SUCCESS);
@@ -52,8 +54,8 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
     if let Some(setting) = retention {
         print_line!("  retention = {}", setting_in_words(setting));
     }
-    if repair_rate.0.is_some() {
-        print_line!("  {} = {repair_rate}", repair_rate::KEY);
+    for setting in agreed.iter().filter(|it| !Agreed::defaults().contains(it)) {
+        print_line!("  {setting}");
     }
     print_line!("cluster {}", now.shared_scope().cluster());
     print_line!("anchor {}", now.cluster());

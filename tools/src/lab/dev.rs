@@ -69,6 +69,10 @@ pub struct DevArgs {
     /// [default: a temporary directory]
     #[arg(long, value_name = "DIR", requires = "order", conflicts_with_all = flags_of_load_test())]
     dir: Option<std::path::PathBuf>,
+    /// With --order: create the cluster with compression, so that producers and the gateway compress
+    /// their batches
+    #[arg(long, requires = "order", conflicts_with_all = flags_of_load_test())]
+    compression: bool,
     // It stands before `cluster`, whose parser removes the values that both read.
     #[cfg(all(feature = "order", feature = "ops"))]
     #[command(flatten)]

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use twostep_bench::__private::free_ports;
-use twostep_engine::node::NodeOptions;
+use twostep_engine::__private::records::Founding;
+use twostep_engine::node::cluster::CLUSTER_FILE;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::testnet::{client_folder, nodes_of};
+use twostep_engine::node::{ClusterFile, NodeOptions};
 use twostep_net::Transport;
 
 use super::options::Options;
@@ -106,6 +108,13 @@ impl Directory {
             self.client().is_dir(),
             "the gateway needs the client directory client-0; copy it here"
         );
+        if args.compression {
+            let first = ClusterFile::load(&self.client().join(CLUSTER_FILE))?;
+            ensure!(
+                Founding::of(&first.configuration).has_compression,
+                "--compression: the cluster in this directory was created without it; leave the flag out, and run `twostep cluster set compression=on`"
+            );
+        }
         Ok(())
     }
 
@@ -130,6 +139,7 @@ impl Directory {
             .args(["testnet", "--order", "--clients", "3", "--dir", "."])
             .arg(format!("--base-port={base_port}"))
             .args(shape)
+            .args(args.compression.then_some("--compression"))
             .args(options.flags_to_save())
             .current_dir(&self.path)
             .output()?;
