@@ -7,6 +7,7 @@
 #[cfg_attr(doc, doc = include_str!("../docs/epochs.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/producers.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/retention.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/records.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/gate.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/salvage.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/tests.md"))]
