@@ -13,7 +13,8 @@ use crate::keys::KeySpace;
 pub use crate::launcher::{Process, command, end_all, free_ports, kill_all, log_to, run_node};
 use crate::load::run_all;
 use crate::load_error::LoadError;
-pub use crate::producing::run_producers;
+pub use crate::payload::Payload;
+pub use crate::producing::{run_producers, run_producers_with};
 use crate::report::{LoadReport, Sample};
 pub use crate::stages::ClientStages;
 

@@ -16,6 +16,7 @@
 //! | `driver` | opens sessions, makes the calls of any workload, drains, reads back |
 //! | [`load`] | the loads of `twostep bench` |
 //! | `producing`, `following` | appends through the public `Producer`; the follower that times and checks them |
+//! | `payload` | what those appends contain: zeros, random bytes or JSON events |
 //! | [`keys`] | puts and reads on many keys, for [`fill`] and [`run_on_keys`] |
 //! | [`exactly_once`] | gaps and duplicates of one session |
 //! | [`mixed_load`] | a load for `chaos`: many kinds of operations on few keys |
@@ -44,6 +45,7 @@ pub mod load;
 mod load_error;
 pub mod mixed_load;
 pub mod page;
+mod payload;
 pub mod pending_calls;
 mod producing;
 pub mod report;

@@ -21,10 +21,12 @@ use twostep_engine::{
 use crate::config::LoadConfig;
 use crate::following::{Clock, FollowerReport, HEADER_BYTES, client_options, with_follower};
 use crate::load_error::LoadError;
+use crate::payload::{Payload, Pool, STAMP_BYTES};
 use crate::report::{Latencies, LoadReport, Sample, micros, per_second};
 
 /// The header of the follower, and then the [`label`].
 const OPERATION_BYTES_MIN: usize = HEADER_BYTES + 8;
+const _: () = assert!(OPERATION_BYTES_MIN == STAMP_BYTES);
 const IN_FLIGHT_MAX: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 /// How often the load looks whether it must stop.
@@ -38,7 +40,20 @@ pub fn run_producers(
     configs: &[LoadConfig],
     on_second: &mut dyn FnMut(&Sample),
 ) -> Result<(LoadReport, FollowerReport), LoadError> {
+    run_producers_with(Payload::Zeros, configs, on_second)
+}
+
+/// [`run_producers`] with operations of this payload.
+///
+/// # Errors
+/// The same.
+pub fn run_producers_with(
+    payload: Payload,
+    configs: &[LoadConfig],
+    on_second: &mut dyn FnMut(&Sample),
+) -> Result<(LoadReport, FollowerReport), LoadError> {
     configs.iter().try_for_each(check)?;
+    let operations = Pool::new(payload, configs[0].op_bytes);
     let mut followed = Followed::new(configs.len());
     let load = |clock: Clock| {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -60,7 +75,7 @@ pub fn run_producers(
             if configs[0].op_bytes > bytes_max {
                 return Err(failed(ProducerError::TooLarge(bytes_max)));
             }
-            Ok(Run::new(&configs[0], clock).drive(&mut lanes, on_second))
+            Ok(Run::new(&configs[0], clock, operations).drive(&mut lanes, on_second))
         });
         // A cluster that has stopped keeps the names.
         let deleting = join_all(lanes.iter().map(|lane| Names::of(&lane.pool).delete(&name)));
@@ -200,7 +215,7 @@ struct Run<'a> {
     clock: Clock,
     began: Duration,
     waker: Waker,
-    operation: Vec<u8>,
+    operations: Pool,
     last_answer: Duration,
     latencies: Latencies,
     places: Places,
@@ -208,13 +223,13 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn new(config: &LoadConfig, clock: Clock) -> Run<'_> {
+    fn new(config: &LoadConfig, clock: Clock, operations: Pool) -> Run<'_> {
         Run {
             config,
             clock,
             began: clock.now(),
             waker: Arc::new(Unpark(thread::current())).into(),
-            operation: vec![0; config.op_bytes],
+            operations,
             last_answer: Duration::ZERO,
             latencies: Latencies::new(),
             places: Places::default(),
@@ -287,11 +302,12 @@ impl Run<'_> {
                 next = Some(due);
                 break;
             }
-            self.operation[..HEADER_BYTES].copy_from_slice(&self.clock.header(self.began + due));
-            self.operation[HEADER_BYTES..OPERATION_BYTES_MIN]
+            let operation = self.operations.next_operation();
+            operation[..HEADER_BYTES].copy_from_slice(&self.clock.header(self.began + due));
+            operation[HEADER_BYTES..OPERATION_BYTES_MIN]
                 .copy_from_slice(&label(lane.number, lane.sent).to_le_bytes());
-            let sent = pin!(lane.producer.send(&self.operation))
-                .poll(&mut Context::from_waker(&self.waker));
+            let sent =
+                pin!(lane.producer.send(&*operation)).poll(&mut Context::from_waker(&self.waker));
             match sent {
                 Poll::Ready(Ok(delivery)) => lane.in_flight.push_back((due, delivery)),
                 Poll::Ready(Err(error)) => {

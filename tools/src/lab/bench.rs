@@ -1,5 +1,7 @@
 //! `twostep bench`: puts load on a cluster and measures it.
 
+mod payload_flags;
+
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,7 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::builder::ArgPredicate;
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
-use twostep_bench::__private::run_in_stages;
+use twostep_bench::__private::{FollowerReport, run_in_stages, run_producers_with};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
@@ -22,6 +24,7 @@ use twostep_engine::node::{ClientFolder, NodeOptions};
 use twostep_engine::quorum::FaultModel;
 use twostep_sim::byzantine::live;
 
+use self::payload_flags::PayloadFlags;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
@@ -156,6 +159,8 @@ pub struct BenchArgs {
     #[arg(long, conflicts_with_all = ["signed", "standard", "growth"])]
     macs: bool,
     #[command(flatten)]
+    payload: PayloadFlags,
+    #[command(flatten)]
     load: LoadFlags,
     #[command(flatten)]
     keys: KeyFlags,
@@ -196,6 +201,10 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     }
     if args.sweep && args.duration == Some(Duration::ZERO) {
         bail!("--sweep cannot find the peak in no time; raise --for above 0");
+    }
+    args.payload.check(args.producers.is_some())?;
+    if args.payload.save(args.load.op_bytes)? {
+        return Ok(ExitCode::SUCCESS);
     }
     args.report
         .as_deref()
@@ -250,6 +259,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         new_cluster.limits.snapshot_every = decrees;
     }
     new_cluster.clients = args.client_count().into();
+    args.payload.apply(&mut new_cluster)?;
     if args.growth {
         let config = GrowthConfig {
             cluster: new_cluster,
@@ -317,6 +327,11 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
          {expected} by the formula"
     );
     print_lines(args, std::iter::once(summary).chain(cost.lines()));
+    if let Some(bytes) = after.journal_bytes_per_op(&before, report.operations) {
+        own["journal_bytes_per_op"] = json!(rounded(bytes));
+        let line = format!("each node wrote {bytes:.0} bytes per operation to its journal");
+        print_lines(args, [line]);
+    }
     print_lines(args, args.keys.space().map(summary_line));
     if let Some(file) = &args.report {
         let settings = settings(args, &report, &about);
@@ -503,6 +518,7 @@ fn config(
     }
     if let Some(count) = args.producers {
         fields["producers"] = json!(count);
+        args.payload.add_to(fields);
     }
     if let Some(Rate::OfPeak(percent)) = load.rate {
         let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
@@ -530,8 +546,7 @@ fn under_load(
         print_lines(args, [sample_line(sample)]);
     };
     if args.order || args.producers.is_some() {
-        let (report, stages, follower) =
-            followed::run(&config, folder, args.producers, &mut { each })?;
+        let (report, stages, follower) = to_follower(args, folder, &config, &mut { each })?;
         print_lines(args, [followed::line(&follower)]);
         fields["follower"] = serde_json::to_value(follower)?;
         return Ok((report, samples, stages));
@@ -548,6 +563,21 @@ fn under_load(
     Ok((report, samples, stages))
 }
 
+fn to_follower(
+    args: &BenchArgs,
+    folder: &Path,
+    config: &LoadConfig,
+    each: &mut dyn FnMut(&Sample),
+) -> Result<(LoadReport, Stages, FollowerReport)> {
+    let configs = match args.producers {
+        None => return followed::run(config, folder, None, each),
+        Some(1) => vec![config.clone()],
+        Some(count) => identities::configs(config, folder, "--producers", count)?,
+    };
+    let (report, follower) = run_producers_with(args.payload.payload(), &configs, each)?;
+    Ok((report, Stages::default(), follower))
+}
+
 fn make_calls(
     args: &BenchArgs,
     folder: &Path,
@@ -556,7 +586,7 @@ fn make_calls(
     mut each: impl FnMut(&Sample),
 ) -> Result<(LoadReport, Stages)> {
     if args.producers.is_some() {
-        let (report, stages, _) = followed::run(&config, folder, args.producers, &mut each)?;
+        let (report, stages, _) = to_follower(args, folder, &config, &mut each)?;
         return Ok((report, stages));
     }
     let configs = match args.identities {

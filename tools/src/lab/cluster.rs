@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use tempfile::TempDir;
 use twostep_bench::__private::{end_all, free_ports};
-use twostep_engine::configuration::{Configuration, Limits};
+use twostep_engine::__private::{Heritage, create_at};
+use twostep_engine::configuration::{Configuration, Limits, PROTOCOL_VERSION};
 use twostep_engine::node::control::{self, Fault, Request};
 use twostep_engine::node::status::{MissingNode, NodeStatus};
 use twostep_engine::node::testnet::{self, TestnetPlan};
@@ -61,6 +62,8 @@ pub struct LocalClusterConfig {
     pub tentative: bool,
     /// Whether nodes and clients accept orders to lie.
     pub misbehaviour: bool,
+    /// Whether producers may compress their batches from the first decree on.
+    pub has_compression: bool,
 }
 
 pub struct LocalCluster {
@@ -121,7 +124,9 @@ impl LocalCluster {
             misbehaviour: config.misbehaviour,
             backup: None,
         };
-        let configuration = testnet::create(folder.path(), &plan)?;
+        let mut heritage = Heritage::at_version(PROTOCOL_VERSION);
+        heritage.founding.has_compression = config.has_compression;
+        let configuration = create_at(folder.path(), &plan, &heritage)?;
         let ids = configuration.nodes();
         let nodes = ids.iter().zip(&plan.addresses).map(|(id, address)| {
             let folder = testnet::node_folder(folder.path(), id);

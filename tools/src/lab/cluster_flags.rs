@@ -57,6 +57,7 @@ impl LocalClusterFlags {
             limits: Limits::default(),
             tentative: self.tentative.checked(model, f)?,
             misbehaviour: false,
+            has_compression: false,
         })
     }
 }

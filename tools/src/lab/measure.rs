@@ -21,6 +21,9 @@ pub struct NodeSums {
     decrees: u64,
     /// The most that one node has certified.
     pub snapshots: u64,
+    /// How many nodes have a journal, and what they have written to it.
+    journals: u64,
+    journal_bytes: u64,
     stages: StageSums,
 }
 
@@ -40,6 +43,10 @@ impl NodeSums {
             sums.packets += count("net.packets_out");
             sums.decrees = sums.decrees.max(status.learned);
             sums.snapshots = sums.snapshots.max(count("snapshots.certified"));
+            if let Some(journal) = &status.journal {
+                sums.journals += 1;
+                sums.journal_bytes += journal.written_bytes;
+            }
             sums.stages.add(&status.stages);
         }
         Ok(sums)
@@ -60,6 +67,12 @@ impl NodeSums {
     pub fn add_stages(&self, before: &NodeSums, seconds: f64, stages: &mut Stages) {
         let decrees_per_s = (self.decrees - before.decrees) as f64 / seconds.max(f64::EPSILON);
         stages.add_nodes(&before.stages, &self.stages, decrees_per_s);
+    }
+
+    /// What an average node has written to its journal for each operation. None without journals.
+    pub fn journal_bytes_per_op(&self, before: &NodeSums, operations: u64) -> Option<f64> {
+        let copies = self.journals * operations;
+        (copies > 0).then(|| (self.journal_bytes - before.journal_bytes) as f64 / copies as f64)
     }
 
     fn since(&self, before: &NodeSums) -> NodeSums {
