@@ -29,6 +29,12 @@ class Shape:
     producers: int = 1
     rate: int = 0
     seconds: int = 8
+    payload: str = "zeros"
+    compresses: bool = False
+
+    def flags(self) -> str:
+        """Those of `twostep bench` that determine the operations."""
+        return f"--producers {self.producers} --op-bytes {self.op_bytes} --payload {self.payload}"
 
 
 def java(*arguments: str) -> list[str]:
@@ -65,9 +71,12 @@ class Brokers:
     def measure(self, shape: Shape, flushes: bool) -> dict[str, float]:
         """The report of the consumer, on a new topic."""
         assert self.load.stdin and self.load.stdout
+        payload = self.folder / f"{shape.payload}-{shape.op_bytes}"
+        if not payload.exists():
+            subprocess.run(["twostep", "bench", *shape.flags().split(), "--save-payload", payload], check=True, timeout=60)
         os.sync()
         words = "flush" if flushes else "cache", shape.producers, shape.in_flight, shape.op_bytes, shape.rate, shape.seconds
-        print(*words, file=self.load.stdin, flush=True)
+        print(*words, "lz4" if shape.compresses else "none", payload, file=self.load.stdin, flush=True)
         report = self.load.stdout.readline()
         assert report, "the load on Kafka has ended"
         eventually("the brokers have deleted the topic", lambda: not any(self.folder.glob("broker-*/load-*")))

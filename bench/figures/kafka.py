@@ -16,6 +16,7 @@ SHAPES = {
     "one at a time": Shape(1),
     "1,024 in flight": Shape(1024),
     "8,192 in flight": Shape(8192),
+    "8,192 of JSON, with LZ4": Shape(8192, payload="json", compresses=True),
     "8,192 of 64 bytes": Shape(8192, op_bytes=64),
     "20,000 a second": Shape(8192, rate=20_000, seconds=60),
     MANY_CLIENTS: Shape(1, producers=100),
@@ -41,8 +42,8 @@ def warm(brokers: Brokers) -> None:
 
 def ours(shape: Shape, flags: str = "") -> dict[str, float]:
     rate = f"--rate {shape.rate * shape.producers}" if shape.rate else ""
-    sizes = f"--producers {shape.producers} --pipeline {shape.in_flight} --op-bytes {shape.op_bytes}"
-    report = loads.report(f"bench {sizes} {rate} --for {shape.seconds}s {flags}")
+    compression = "--compression" if shape.compresses else ""
+    report = loads.report(f"bench {shape.flags()} --pipeline {shape.in_flight} {compression} {rate} --for {shape.seconds}s {flags}")
     assert report["busy"] == 0, report
     return report["follower"]
 

@@ -1,9 +1,13 @@
 import java.io.BufferedReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -33,24 +37,31 @@ public final class Load {
     private static final long SECOND_NS = 1_000_000_000L;
     private static final long PATIENCE_S = 60;
 
-    /** With a rate of 0, an answer starts the next record. Rate and `inFlight` hold for each producer. */
-    private record Shape(boolean flushes, int producers, int inFlight, int bytes, int rate, int seconds) {
+    /**
+     * With a rate of 0, an answer starts the next record. Rate and `inFlight` hold for each producer. `payload` is a file of
+     * `twostep bench --save-payload`.
+     */
+    private record Shape(boolean flushes, int producers, int inFlight, int bytes, int rate, int seconds, String compression,
+            Path payload) {
         static Shape parse(String line) {
-            String[] words = line.split(" ");
+            String[] words = line.split(" ", 8);
             return new Shape(words[0].equals("flush"), Integer.parseInt(words[1]), Integer.parseInt(words[2]),
-                    Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]));
+                    Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6], Path.of(words[7]));
         }
     }
 
     private final String brokers;
     private final String topic;
     private final Shape shape;
+    private final byte[] pool;
     private final AtomicReference<Exception> failure = new AtomicReference<>();
 
-    private Load(String brokers, String topic, Shape shape) {
+    private Load(String brokers, String topic, Shape shape) throws IOException {
         this.brokers = brokers;
         this.topic = topic;
         this.shape = shape;
+        this.pool = Files.readAllBytes(shape.payload);
+        check(pool.length > 0 && pool.length % shape.bytes == 0, "the payload has operations of another size");
     }
 
     public static void main(String[] args) throws Exception {
@@ -87,6 +98,7 @@ public final class Load {
                 "enable.metrics.push", false,
                 "linger.ms", shape.inFlight >= 1024 && shape.rate == 0 ? 1 : 0,
                 "batch.size", isDeep ? 256 << 10 : 16 << 10,
+                "compression.type", shape.compression,
                 "send.buffer.bytes", -1);
         return new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
     }
@@ -110,7 +122,7 @@ public final class Load {
             while (producers.size() < shape.producers) {
                 var producer = newProducer();
                 producers.add(producer);
-                producer.send(new ProducerRecord<>(topic, stamped(System.nanoTime()))).get(PATIENCE_S, TimeUnit.SECONDS);
+                producer.send(new ProducerRecord<>(topic, stamped(System.nanoTime(), 0))).get(PATIENCE_S, TimeUnit.SECONDS);
             }
             consumer.assign(List.of(new TopicPartition(topic, 0)));
             consume(consumer, CompletableFuture.completedFuture((long) shape.producers), System.nanoTime());
@@ -127,8 +139,10 @@ public final class Load {
         }
     }
 
-    private byte[] stamped(long dueNs) {
-        return ByteBuffer.allocate(shape.bytes).putLong(dueNs).array();
+    /** The next operation of the pool. Its first bytes get a time and a sequence, as in `twostep bench`. */
+    private byte[] stamped(long dueNs, long sequence) {
+        int at = (int) (sequence * shape.bytes % pool.length);
+        return ByteBuffer.wrap(Arrays.copyOfRange(pool, at, at + shape.bytes)).putLong(dueNs).putLong(sequence).array();
     }
 
     /** Returns how many records it has sent. */
@@ -150,7 +164,7 @@ public final class Load {
             for (; now < due; now = System.nanoTime()) {
                 LockSupport.parkNanos(due - now);
             }
-            producer.send(new ProducerRecord<>(topic, 0, null, stamped(due)), onAnswer);
+            producer.send(new ProducerRecord<>(topic, 0, null, stamped(due, sent)), onAnswer);
         }
     }
 
