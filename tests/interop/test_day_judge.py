@@ -8,6 +8,7 @@ from day import judge, report
 from day.history import (
     Alert,
     Append,
+    Backlog,
     Change,
     Checkpoint,
     Comparison,
@@ -22,6 +23,7 @@ from day.history import (
     Interruption,
     Kind,
     Lag,
+    Opening,
     Outage,
     Place,
     Reading,
@@ -31,13 +33,14 @@ from day.history import (
 )
 from day.payloads import Payloads
 from day.readers import Consumer, CutOff, Replica
+from day.records import Record
 from day.web import Endpoint
 
 START = Place(1, 2**32 - 1)
 PLACES = [Place(2, 0), Place(3, 1), Place(3, 2), Place(5, 0), Place(6, 0)]
 CONTENTS = [Content.of(b"x" * size) for size in range(100, 105)]
 CLIENTS = ["a1", "b2", "b2", "a1", "b2"]
-ORDER = [Sighting(PLACES[k], CLIENTS[k], CONTENTS[k], 1000 + k, 70 + k) for k in range(5)]
+ORDER = [Sighting(PLACES[k], CLIENTS[k], CONTENTS[k], 1000 + k, 70 + k, k) for k in range(5)]
 # Each event lasts ten seconds.
 BEGINS = {kind: 100 + 15 * k for k, kind in enumerate(Kind)}
 SIGNERS = [Signer("a0", "acme"), Signer("b0", "bolt"), Signer("c0", "cora")]
@@ -56,6 +59,8 @@ def right_history():
             1,
             attempts=1,
             place=PLACES[first],
+            offsets=(first, first + count - 1),
+            needs_offsets=True,
             acknowledged=2,
             **fields,
         )
@@ -64,12 +69,13 @@ def right_history():
         began=0,
         ended=300,
         appends=[
-            append("acme", "acme/light-0", 0, 1, sequence=0),
+            append("acme", "acme/light-0", 0, 1, sequence=0, mark=b"first"),
             append("bolt", "bolt/import", 1, 2, key="batch"),
             append("acme", "acme/light-0", 3, 1, sequence=1),
             append("bolt", "bolt/light-1", 4, 1, key="single"),
             append("bolt", "bolt/import", 1, 2, key="batch", is_repeat=True, was_called_repeat=True),
         ],
+        openings=[Opening(0, "acme", "acme/light-0", k, mark) for k, mark in enumerate([None, b"first", None])],
         readings=[
             Reading("replica", START, sightings=list(ORDER)),
             Reading("peer", START, "bolt", sightings=list(ORDER)),
@@ -100,7 +106,24 @@ class Judge(unittest.TestCase):
 
     def add_operation(self, content):
         for reading in self.history.readings[:2]:
-            reading.sightings.insert(4, Sighting(Place(5, 1), "a1", content, 0, 0))
+            reading.sightings[4:] = [Sighting(Place(5, 1), "a1", content, 0, 0, 4), ORDER[4]._replace(offset=5)]
+        self.history.appends[3].offsets = (5, 5)
+
+    def count(self, *offsets):
+        """All readers and all answers have these offsets."""
+        at = dict(zip(PLACES, offsets, strict=True))
+        for reading in self.history.readings:
+            reading.sightings = [one._replace(offset=at[one.place]) for one in reading.sightings]
+        for append in self.history.appends:
+            first = PLACES.index(append.place)
+            append.needs_offsets = offsets[first] is not None
+            append.offsets = (offsets[first], offsets[first + len(append.contents) - 1]) if append.needs_offsets else None
+
+    def restore(self, began, ended):
+        """Only the last operation is from the restored cluster."""
+        self.history.standstills.append(Standstill(began, ended))
+        self.history.appends[3].due, self.history.appends[3].acknowledged = ended + 1, ended + 2
+        self.count(0, 1, 2, 3, 2**55)
 
     def test_a_right_history(self):
         self.breaks()
@@ -109,7 +132,7 @@ class Judge(unittest.TestCase):
         self.assertEqual([rule.__name__ for rule in judge.RULES if not hasattr(self, f"test_{rule.__name__}")], [])
 
     def test_one_order(self):
-        for change in {"content": CONTENTS[0]}, {"client": "a1"}, {"time_ns": 0}, {"place": Place(3, 3)}:
+        for change in {"content": CONTENTS[0]}, {"client": "a1"}, {"time_ns": 0}, {"place": Place(3, 3)}, {"offset": 3}:
             self.history.readings[1].sightings[2] = ORDER[2]._replace(**change)
             self.breaks("one_order")
         del self.history.readings[1].sightings[2]
@@ -123,7 +146,7 @@ class Judge(unittest.TestCase):
             self.breaks("one_order")
         for order in [ORDER[1], ORDER[0], *ORDER[2:]], [ORDER[0], *ORDER]:
             self.history.readings = [Reading("replica", START, sightings=order)]
-            self.breaks("one_order")
+            self.breaks("one_order", "offsets_are_dense")
 
     def test_a_newcomer_reads_the_same_order(self):
         later = [one._replace(stream_crc=k) for k, one in enumerate(ORDER[3:])]
@@ -150,6 +173,8 @@ class Judge(unittest.TestCase):
 
     def test_acknowledged_at_its_place(self):
         self.history.appends[1].contents.reverse()
+        self.breaks("acknowledged_at_its_place")
+        self.history.appends[1].contents[0] = CONTENTS[1]._replace(attributes_crc=1)
         self.breaks("acknowledged_at_its_place")
         self.history.appends.append(replace(self.history.appends[3], key="lost", place=Place(4, 0)))
         self.breaks("acknowledged_at_its_place")
@@ -180,15 +205,55 @@ class Judge(unittest.TestCase):
         for first, second in (1, 0), (0, 2), (0, 0):
             self.history.appends[0].sequence = first
             self.history.appends[2].sequence = second
+            self.history.openings.clear()
             self.breaks("producers_keep_their_sequence")
 
     def test_repeats_get_the_first_place(self):
         self.history.appends[4].place = PLACES[4]
-        self.breaks("repeats_get_the_first_place")
+        self.breaks("repeats_get_the_first_place", "answers_have_true_offsets")
         self.history.appends[4].was_called_repeat = False
         self.breaks("repeats_get_the_first_place")
         self.history.appends[3].was_called_repeat = True
         self.breaks("repeats_get_the_first_place")
+
+    def test_offsets_are_dense(self):
+        for offsets in (1, 2, 3, 4, 5), (0, 1, 3, 4, 5), (0, 1, 2, 2, 3), (0, 1, 2, None, 4), (0, 1, 2, 3, 2**55), [None] * 5:
+            self.count(*offsets)
+            self.breaks("offsets_are_dense")
+        self.count(None, 0, 1, 2, 3)
+        self.breaks()
+
+    def test_offsets_continue_far_above_exactly_at_a_restore(self):
+        self.restore(10, 12)
+        self.breaks()
+        for offsets in (0, 1, 2, 3, 4), (0, 1, 2, 3, 10**9), (0, 1, 2, 2**55, 2**55 + 1), (0, 1, 2, 2**55, 2**56):
+            self.restore(10, 12)
+            self.count(*offsets)
+            self.breaks("offsets_are_dense")
+        self.restore(10, 12)
+        self.history.appends[2].due = 13
+        self.breaks("offsets_are_dense")
+
+    def test_answers_have_true_offsets(self):
+        for number in 1, 4:
+            for offsets in None, (0, 2), (1, 1):
+                self.history.appends[number].offsets = offsets
+                self.breaks("answers_have_true_offsets")
+
+    def test_openings_return_the_last_mark(self):
+        for number, mark in (0, b"first"), (1, None), (1, b"other"), (2, b"first"):
+            self.history.openings[number] = self.history.openings[number]._replace(mark=mark)
+            self.breaks("openings_return_the_last_mark")
+
+    def test_a_stuck_consumer_has_its_true_lag(self):
+        for offset, lag, is_true in (2, 1, True), (2, 2, True), (2, 0, False), (2, 3, False), (2, None, False), (1, 2, False):
+            self.history.appends[3].due = 6
+            self.history.backlogs.append(Backlog(5, PLACES[2], PLACES[2], offset, lag))
+            self.breaks(*([] if is_true else ["a_stuck_consumer_has_its_true_lag"]))
+        for lag, rules in (3, []), (2**55 - 1, ["a_stuck_consumer_has_its_true_lag"]):
+            self.restore(10, 12)
+            self.history.backlogs.append(Backlog(20, PLACES[2], PLACES[4], 2, lag))
+            self.breaks(*rules)
 
     def test_no_request_fails(self):
         throttled = Failure(5, "acme", "repeat", 503, "throttled", "")
@@ -327,7 +392,7 @@ class Judge(unittest.TestCase):
     def test_a_restore_may_change_the_leader_only_while_its_nodes_start(self):
         began = BEGINS[Kind.RESTORE]
         for after, rules in (2, []), (5, []), (6, ["the_leader_stays"]):
-            self.history.standstills.append(Standstill(began, began + 2))
+            self.restore(began, began + 2)
             self.history.leader_changes.append(Incident(began + after, ""))
             self.breaks(*rules)
 
@@ -370,7 +435,7 @@ class Judge(unittest.TestCase):
             ("TwostepDiskLost", 75, 70, ["no_false_alert"]),
         ):
             self.history.alerts.append(Alert(at, name, None, "", "acme"))
-            self.history.standstills.append(Standstill(10, ended))
+            self.restore(10, ended)
             self.history.interruptions.append(Interruption("acme", 10, ended))
             self.breaks(*rules)
 
@@ -412,7 +477,7 @@ class Evidence(unittest.TestCase):
 
     def findings(self, *pieces):
         replica, consumer = (kind("acme", "name", Endpoint("", 0), "ab-1.0") for kind in (Replica, Consumer))
-        replica._take(b"".join(self.LINES))
+        replica._take(b"".join(self.LINES).replace(b',"operation', b',"ends_batch":true,"member":"acme","operation'))
         for piece in pieces:
             consumer._take(piece)
         consumer.checkpoint()
@@ -432,13 +497,22 @@ class Evidence(unittest.TestCase):
         replica = Replica("acme", "ledger", Endpoint("", 0), "0000000a-1.0")
         for decree in range(2, 103):
             cursor = f"0000000{'a' if decree < 102 else 'b'}-{decree}.0"
-            line = {"cursor": cursor, "decree": decree, "index": 0, "client": "a1", "time_ns": 1, "operation_base64": ""}
+            line = {"cursor": cursor, "decree": decree, "index": 0, "client": "a1", "time_ns": 1}
+            line |= {"ends_batch": True, "operation_base64": ""}
             replica._take(json.dumps(line, separators=(",", ":")).encode() + b"\n")
         self.assertEqual(replica._commit()["cursor"], "0000000a-101.0")
 
     def test_batches_are_repeatable_json_events_of_all_sizes(self):
         payloads = Payloads(7)
-        events = [event for k in range(100) for event in payloads.batch(f"acme/import/{k}")]
+        records = [record for k in range(100) for record in payloads.batch(f"acme/import/{k}")]
+        events = [record.value for record in records if record.value is not None]
+        self.assertLess(len(events), len(records))
         self.assertEqual(len({json.loads(event)["id"] for event in events}), len(events))
         self.assertTrue(100 <= min(map(len, events)) < 120 and 150_000 < max(map(len, events)) <= 200_000)
-        self.assertEqual(Payloads(7).batch("acme/import/0")[0], events[0])
+        self.assertEqual(Payloads(7).batch("acme/import/0")[0], records[0])
+
+    def test_each_difference_between_records_shows_in_their_contents(self):
+        headers = (), (("a", None),), (("a", b""),), (("a", b""), ("b", b"")), (("b", b""), ("a", b""))
+        records = [Record(value, key, some) for value in (None, b"", b"v") for key in (None, b"", b"k") for some in headers]
+        self.assertEqual([Record.parse(json.loads(record.line())) for record in records], records)
+        self.assertEqual(len({record.content() for record in records}), len(records))

@@ -62,8 +62,8 @@ class Cluster:
         return [member.node for member in self.members.values()]
 
     async def form(self) -> None:
-        """docs/forming.md, until the nodes run. Releases without a history know no members either."""
-        flags = []
+        """docs/forming.md, until the nodes run. Releases without a history know neither members nor compression."""
+        flags = ["--compression"] if self.has_history else []
         for name in ORGANISATIONS:
             member = self.members[name] = await self.create_keys(name)
             admin, client = (f"{name}=", f"{name}/{LABEL}=") if self.has_history else ("", "")

@@ -14,6 +14,7 @@ from .members import Members
 from .organisations import IMPORTER
 from .processes import Mishap
 from .readers import SlowConsumer
+from .records import Record
 from .restore import restore
 from .stage import Stage
 from .upgrade import upgrade
@@ -58,14 +59,14 @@ class Events:
         organisation = self._draw.choice([name for name in ORGANISATIONS if name != IMPORTER])
         caller = self._stage.caller(organisation, self._cluster.gateways[organisation][0])
         name = f"{organisation}/burst-{next(self._numbers)}"
-        batches: dict[str, list[bytes]] = {}
+        batches: dict[str, list[Record]] = {}
         size = 0
         while size < BURST_BYTES:
             key = f"{name}/{len(batches)}"
             batches[key] = self._ledger.payloads.batch(key)
-            size += sum(map(len, batches[key]))
+            size += sum(record.size for record in batches[key])
         began = time.monotonic()
-        await asyncio.gather(*(caller.append_batch(name, key, events) for key, events in batches.items()))
+        await asyncio.gather(*(caller.append_batch(name, key, records) for key, records in batches.items()))
         caller.close()
         print(f"{name} was acknowledged within {time.monotonic() - began:.1f} s", flush=True)
 
@@ -110,9 +111,9 @@ class Events:
         organisation = self._draw.choice(ORGANISATIONS)
         gateway = self._cluster.gateways[organisation][0]
         name = f"audit-{next(self._numbers)}"
-        cursor = await self._hold_the_oldest(organisation, name)
+        cursor, offset = await self._hold_the_oldest(organisation, name)
         slow_until = time.monotonic() + SlowConsumer.SLOW_S
-        audience = self._stage.read(name, [SlowConsumer(organisation, name, gateway, cursor, slow_until)])
+        audience = self._stage.read(name, [SlowConsumer(organisation, name, gateway, cursor, offset, slow_until)])
         await asyncio.sleep(slow_until - time.monotonic())
 
         async def position() -> int:
@@ -124,14 +125,20 @@ class Events:
         client = self._cluster.members[organisation].client_directory
         await self._cluster.run(organisation, f"consumers delete {name} --now --cluster {client}")
 
-    async def _hold_the_oldest(self, organisation: str, name: str) -> str:
-        """The oldest operation may expire before the commit arrives, as docs/retention.md says."""
+    async def _hold_the_oldest(self, organisation: str, name: str) -> tuple[str, int]:
+        """Returns the cursor before the oldest operation, and the offset of that operation.
+
+        The oldest operation may expire before the commit arrives, as docs/retention.md says.
+        """
         gateway = self._cluster.gateways[organisation][0]
         for _ in range(5):
-            cursor = await self._stage.cursor(gateway, "oldest")
+            ends = await self._stage.ends(gateway, "?details=1")
+            cursor = ends["oldest"]
             answer = await web.ask(gateway, "PUT", f"/order/consumers/{name}", f'{{"cursor":"{cursor}"}}'.encode())
             if answer.status == 200:
-                return cursor
+                if ends["oldest_offset"] is None:
+                    raise Mishap(f"the operation after {cursor} is kept, but has no offset")
+                return cursor, int(ends["oldest_offset"])
             if answer.status != 410:
                 break
         raise Mishap(f"the commit of the oldest cursor got {answer.status} {answer.text}")

@@ -26,6 +26,8 @@ class Content(NamedTuple):
 
     size: int
     crc: int
+    # Covers its key, its headers and a null value. It is 0 without any of them.
+    attributes_crc: int = 0
 
     @staticmethod
     def of(operation: bytes) -> "Content":
@@ -44,9 +46,14 @@ class Append:
     sequence: int | None = None
     # Its key was acknowledged before.
     is_repeat: bool = False
+    mark: bytes | None = None
+    # It was sent after the switch to protocol version 5, and got an answer of its own.
+    needs_offsets: bool = False
     attempts: int = 0
-    # These three describe the acknowledgement, if there was one.
+    # These four describe the acknowledgement, if there was one.
     place: Place | None = None
+    # Those of its first and its last operation.
+    offsets: tuple[int, int] | None = None
     acknowledged: float = 0.0
     was_called_repeat: bool = False
 
@@ -73,13 +80,36 @@ class Failure(NamedTuple):
 
 
 class Sighting(NamedTuple):
-    """An operation in a stream. `stream_crc` covers all bytes of the stream up to its end."""
+    """An operation in a stream. `stream_crc` covers all bytes of the stream up to its end, without details."""
 
     place: Place
     client: str
     content: Content
     time_ns: int
     stream_crc: int
+    offset: int | None = None
+
+
+class Opening(NamedTuple):
+    """What a named producer was told when it opened its name."""
+
+    at: float
+    organisation: str
+    writer: str
+    next: int
+    mark: bytes | None
+
+
+class Backlog(NamedTuple):
+    """What the list of consumers said about a stuck one."""
+
+    at: float
+    # The next operation that it needs.
+    needed: Place
+    # The newest operation that was acknowledged before the question.
+    acknowledged: Place
+    offset: int | None
+    lag_operations: int | None
 
 
 class Checkpoint(NamedTuple):
@@ -234,6 +264,8 @@ class History:
     failures: list[Failure] = field(default_factory=list)
     # How many requests of each kind the writers have completed.
     successes: Counter[str] = field(default_factory=Counter)
+    openings: list[Opening] = field(default_factory=list)
+    backlogs: list[Backlog] = field(default_factory=list)
     # The first is a replica's.
     readings: list[Reading] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)

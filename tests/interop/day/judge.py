@@ -1,5 +1,7 @@
 """Says what is wrong with a history. It knows the guarantees, and nothing about processes."""
 
+import math
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from itertools import pairwise, zip_longest
@@ -37,6 +39,8 @@ LEADER_CHANGES_THAT_ALERT = 9
 ALERT_WINDOW_S = 900
 # The nodes' answers are polled, so they may be this much older than the truth.
 DENIAL_MARGIN_S = 2
+# A restore leaves out more offsets than a cluster can have given out since its backup.
+RESTORE_GAP_MIN = 1 << 40
 
 
 def findings(history: History) -> dict[str, list[str]]:
@@ -145,6 +149,71 @@ def repeats_get_the_first_place(history: History) -> Iterator[str]:
                 yield f"the repeat of {append.key} got {append.place} and repeat={append.was_called_repeat}, not {place}"
         elif append.was_called_repeat and append.attempts == 1:
             yield f"the first attempt of {append.writer} at {append.place} was called a repeat"
+
+
+def offsets_are_dense(history: History) -> Iterator[str]:
+    """They count from 0. The first operation of a restored cluster continues far above."""
+    order = _order(history)
+    expected = 0
+    gaps: list[Place] = []
+    for one in order:
+        if one.offset is None:
+            if expected:
+                yield f"{one.place} has no offset"
+                expected += 1
+            continue
+        if expected and one.offset >= expected + RESTORE_GAP_MIN:
+            gaps.append(one.place)
+        elif one.offset != expected:
+            yield f"{one.place} has offset {one.offset}, instead of {expected}"
+        expected = one.offset + 1
+    if order and not expected:
+        yield "no operation has an offset"
+    for gap, restore in zip_longest(gaps, [one for one in history.standstills if one.ended < math.inf]):
+        if not gap:
+            yield f"{when(history, restore.began)}: the offsets do not continue far above"
+        elif not restore or any(
+            one.acknowledged < restore.began if _places(one)[0] >= gap else one.due > restore.ended
+            for one in _acknowledged(history)
+        ):
+            yield f"the offsets jump at {gap}, where no restored cluster begins"
+
+
+def answers_have_true_offsets(history: History) -> Iterator[str]:
+    offsets = {one.place: one.offset for one in _order(history)}
+    for append in history.appends:
+        # Another rule reports an append that is not in the order.
+        if append.place in offsets and (append.offsets or append.needs_offsets):
+            true = (offsets[append.place], offsets.get(_places(append)[-1]))
+            if append.offsets != true:
+                yield f"the append of {append.writer} at {append.place} was told the offsets {append.offsets}, not {true}"
+
+
+def openings_return_the_last_mark(history: History) -> Iterator[str]:
+    marks = {
+        (one.organisation, one.writer, one.sequence + len(one.contents)): one.mark
+        for one in history.appends
+        if one.sequence is not None
+    }
+    for one in history.openings:
+        if one.mark != (mark := marks.get((one.organisation, one.writer, one.next))):
+            yield f"{when(history, one.at)}: {one.writer} got the mark {one.mark!r} at sequence {one.next}, not {mark!r}"
+
+
+def a_stuck_consumer_has_its_true_lag(history: History) -> Iterator[str]:
+    """The lag counts all that was acknowledged before the question, and nothing that was sent after the answer."""
+    order = _order(history)
+    places = [one.place for one in order]
+    sent = {place: one.due for one in _acknowledged(history) for place in _places(one)} if history.backlogs else {}
+    for one in history.backlogs:
+        first, end = bisect_left(places, one.needed), bisect_right(places, one.acknowledged)
+        least = end - first
+        while end < len(places) and sent.get(places[end], 0) <= one.at:
+            end += 1
+        if one.lag_operations is None or not least <= one.lag_operations <= end - first:
+            yield f"{when(history, one.at)}: its lag is {one.lag_operations}, but {least} to {end - first} operations wait"
+        if first < len(order) and one.offset != order[first].offset:
+            yield f"{when(history, one.at)}: its offset is {one.offset}, not {order[first].offset}"
 
 
 def no_request_fails(history: History) -> Iterator[str]:
@@ -340,6 +409,10 @@ RULES: list[Callable[[History], Iterator[str]]] = [
     true_clients,
     producers_keep_their_sequence,
     repeats_get_the_first_place,
+    offsets_are_dense,
+    answers_have_true_offsets,
+    openings_return_the_last_mark,
+    a_stuck_consumer_has_its_true_lag,
     no_request_fails,
     nobody_is_shut_out,
     no_consumer_is_cut_off,

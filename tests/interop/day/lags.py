@@ -9,6 +9,7 @@ from . import watch
 from .cluster import node_directory
 from .history import Lag, Outage, Place
 from .organisations import IMPORTER
+from .payloads import STORED_SHARE
 from .processes import Mishap, eventually
 from .stage import Stage
 
@@ -27,7 +28,9 @@ class Lags:
         self._ledger = stage.ledger
         # New operations need the whole cluster. Old ones need only the link of the machine that fetches them.
         self.spare_to_append = peak - rate
-        self.spare_to_fetch = (stage.setting.network.link_bytes_per_s or peak) - rate
+        # Backlogs and rates count the bytes of operations, but a link carries them compressed.
+        link = stage.setting.network.link_bytes_per_s
+        self.spare_to_fetch = (link / STORED_SHARE if link else peak) - rate
 
     async def of_restart(self, node: int, how: signal.Signals, down_s: float) -> None:
         stopped = time.monotonic()

@@ -16,6 +16,7 @@ from .history import Failure, History, Incident, Place
 from .payloads import BATCH_BYTES_PER_OPERATION, BATCH_HEADER_BYTES, REQUEST_BYTES_MAX
 from .processes import Mishap
 from .readers import Consumer, Replica
+from .records import Record
 from .stage import Setting, Stage
 from .writers import (
     LIGHT_PRODUCERS,
@@ -190,7 +191,8 @@ async def _largest_batches(caller: Caller) -> None:
     size = (REQUEST_BYTES_MAX - BATCH_HEADER_BYTES) // BATCH_OPERATIONS - BATCH_BYTES_PER_OPERATION
     async for turn in Pace(caller, 2 * WAVE_S, 0.25):
         draw = caller.ledger.payloads.generator(f"batch/{turn}")
-        await caller.append_batch("batches", _key(f"batch/{turn}"), [draw.randbytes(size) for _ in range(BATCH_OPERATIONS)])
+        records = [Record(draw.randbytes(size)) for _ in range(BATCH_OPERATIONS)]
+        await caller.append_batch("batches", _key(f"batch/{turn}"), records)
 
 
 async def _lists(caller: Caller) -> None:
@@ -200,8 +202,8 @@ async def _lists(caller: Caller) -> None:
 
 
 async def _append_largest(caller: Caller, name: str, is_repeat: bool = False) -> bool:
-    payloads = caller.ledger.payloads
-    operation = payloads.event(name, OPERATION_BYTES, payloads.generator(name))
+    # Random bytes do not shrink, so the request and the disks reach their limits.
+    operation = caller.ledger.payloads.generator(name).randbytes(OPERATION_BYTES)
     return await caller.append_with_key("largest", _key(name), operation, time.monotonic(), is_repeat)
 
 

@@ -6,8 +6,10 @@ from collections.abc import Sequence
 
 from .events import Events
 from .history import Event, History, Kind
-from .organisations import open_for_business
+from .organisations import IMPORTER, open_for_business
+from .processes import Mishap
 from .stage import Setting, Stage
+from .stuck import stuck_consumer
 from .watch import PERIOD_S
 
 SHARE_OF_PEAK = 0.4
@@ -24,6 +26,7 @@ async def play(setting: Setting, peak: float, seconds: float, kinds: Sequence[Ki
     async def scene() -> None:
         events = Events(stage, await open_for_business(stage, rate, IMPORT_IN_FLIGHT_MAX), peak, rate)
         history = stage.history
+        stage.write(stuck_consumer(stage.caller(IMPORTER, stage.cluster.gateways[IMPORTER][0])))
         await asyncio.sleep(QUIET_S)
         while len(history.events) < len(kinds) or time.monotonic() < history.began + seconds:
             kind = kinds[len(history.events) % len(kinds)]
@@ -37,5 +40,7 @@ async def play(setting: Setting, peak: float, seconds: float, kinds: Sequence[Ki
                 history.events.append(Event(kind, began, time.monotonic()))
             await asyncio.sleep(QUIET_S)
         await stage.end()
+        if not history.backlogs or not any(one.mark for one in history.openings):
+            raise Mishap("the scene has seen no lag of the stuck consumer, or no mark of the import")
 
     return await stage.play(scene)

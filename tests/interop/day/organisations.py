@@ -4,7 +4,13 @@ from .cluster import ORGANISATIONS
 from .history import Place
 from .readers import Consumer, Replica
 from .stage import Stage
-from .writers import LIGHT_BYTES_PER_S, LIGHT_PRODUCERS, Import, light_producer
+from .writers import (
+    LIGHT_BYTES_PER_S,
+    LIGHT_PRODUCERS,
+    Import,
+    NamedProducer,
+    light_producer,
+)
 
 CONSUMERS = 25
 RETENTION_S = 60
@@ -23,7 +29,8 @@ async def open_for_business(stage: Stage, bytes_per_s: float, in_flight_max: int
     for name in ORGANISATIONS:
         start_writers(stage, name)
     rest = bytes_per_s - ALL_LIGHT_BYTES_PER_S / stage.setting.thinning
-    job = Import(stage.caller(IMPORTER, gateways[IMPORTER]), rest, in_flight_max)
+    producer = NamedProducer(stage.caller(IMPORTER, gateways[IMPORTER]), f"{IMPORTER}/marked-import")
+    job = Import(stage.caller(IMPORTER, gateways[IMPORTER]), producer, rest, in_flight_max)
     stage.write(job.run())
     return job
 

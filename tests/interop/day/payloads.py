@@ -1,9 +1,9 @@
 """JSON events. The same seed and name give the same event, so a job can repeat one without keeping it."""
 
-import base64
 import math
 import random
-from collections.abc import Iterable
+
+from .records import Record
 
 BYTES_MIN = 100
 BYTES_MAX = 200_000
@@ -11,7 +11,13 @@ BYTES_MAX = 200_000
 REQUEST_BYTES_MAX = 256 * 1024
 BATCH_HEADER_BYTES = 33
 BATCH_BYTES_PER_OPERATION = 25
+# A batch leaves this much room for the name and the mark of a producer, and for each key with its headers.
+NAME_AND_MARK_BYTES = 256
+ATTRIBUTE_BYTES = 128
 ITEM_BYTES = 50
+NULL_SHARE = 0.05
+# `lz4 -1` shrinks a batch of events to this share of its size.
+STORED_SHARE = 0.51
 
 
 class Payloads:
@@ -36,19 +42,25 @@ class Payloads:
         """Up to 2 kB, but one in a thousand has any size."""
         return self.event(name, _size(draw, BYTES_MAX if draw.random() < 0.001 else 2000), draw)
 
-    def batch(self, name: str) -> list[bytes]:
+    def batch(self, name: str, has_attributes: bool = True) -> list[Record]:
         """Events of all sizes, until the next one would not fit in a request."""
         draw = self.generator(name)
-        events: list[bytes] = []
-        room = REQUEST_BYTES_MAX - BATCH_HEADER_BYTES
-        while (size := _size(draw, BYTES_MAX)) + BATCH_BYTES_PER_OPERATION <= room:
-            events.append(self.event(f"{name}/{len(events)}", size, draw))
-            room -= size + BATCH_BYTES_PER_OPERATION
-        return events
+        records: list[Record] = []
+        room = REQUEST_BYTES_MAX - BATCH_HEADER_BYTES - NAME_AND_MARK_BYTES
+        while (room := room - (size := _size(draw, BYTES_MAX)) - BATCH_BYTES_PER_OPERATION - ATTRIBUTE_BYTES) >= 0:
+            event = self.event(own_name := f"{name}/{len(records)}", size, draw)
+            records.append(with_attributes(own_name, event, draw) if has_attributes else Record(event))
+        return records
 
 
-def batch_body(operations: Iterable[bytes]) -> bytes:
-    return b"".join(b'{"operation_base64":"%b"}\n' % base64.b64encode(operation) for operation in operations)
+def with_attributes(name: str, event: bytes, draw: random.Random) -> Record:
+    """Keys and the values of headers may be absent, empty or binary. A header's name may repeat."""
+    headers = [("trace", draw.randbytes(16)), ("trace", b""), ("größe", b"%d" % len(event)), ("retry", None)]
+    drawn = tuple(draw.sample(headers, draw.randrange(len(headers) + 1)))
+    if draw.random() < NULL_SHARE:
+        # Only the key tells it from other null values.
+        return Record(None, name.encode(), drawn)
+    return Record(event, draw.choice([None, b"", draw.randbytes(8), name.encode()]), drawn)
 
 
 def _size(draw: random.Random, bytes_max: int) -> int:

@@ -1,15 +1,16 @@
 """The applications that follow the order: named consumers and replicas."""
 
 import asyncio
-import base64
 import json
 import socket
 import sys
 import time
 import zlib
+from typing import Any
 from urllib.parse import quote
 
-from .history import Checkpoint, Content, Cut, Failure, Place, Reading, Sighting
+from .history import Checkpoint, Cut, Failure, Place, Reading, Sighting
+from .records import Record
 from .web import Connection, Endpoint
 
 # A reader takes what has arrived this often. Waking a hundred readers for each decree would cost a core.
@@ -17,6 +18,8 @@ POLL_S = 0.1
 SO_RCVBUFFORCE = 33
 BUFFER = memoryview(bytearray(1 << 20))
 OPERATION = b'{"cursor":"'
+FIRST_DETAIL = b',"ends_batch":'
+VALUE = b',"operation_base64":"'
 OPERATIONS_PER_DIGEST = 100
 
 
@@ -27,12 +30,12 @@ class CutOff(Exception):
 class Stream:
     """`GET /order`. With HTTP/1.0, the gateway sends the lines without the frames of chunks."""
 
-    def __init__(self, gateway: Endpoint, cursor: str, buffer_bytes: int | None) -> None:
+    def __init__(self, gateway: Endpoint, query: str, buffer_bytes: int | None) -> None:
         self._socket = socket.socket()
         if buffer_bytes:
             self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, buffer_bytes)
         self._socket.connect((gateway.host, gateway.port))
-        self._socket.sendall(gateway.head(f"GET /order?from={cursor} HTTP/1.0"))
+        self._socket.sendall(gateway.head(f"GET /order?{query} HTTP/1.0"))
         self._socket.setblocking(False)
         self._has_head = False
         self._rest = b""
@@ -86,7 +89,7 @@ class Consumer:
         while True:
             opened = time.monotonic()
             try:
-                stream = Stream(self._gateway, self.cursor, self.buffer_bytes)
+                stream = Stream(self._gateway, self._query(), self.buffer_bytes)
                 try:
                     await self._read(stream)
                 finally:
@@ -114,6 +117,9 @@ class Consumer:
         if (place := Place.of(self.cursor)) != self.reading.start:
             self.reading.checkpoints.append(Checkpoint(place, self._crc))
 
+    def _query(self) -> str:
+        return f"from={self.cursor}"
+
     async def _read(self, stream: Stream) -> None:
         while True:
             self._take(stream.lines(len(BUFFER)))
@@ -137,10 +143,13 @@ class Consumer:
 
 
 class Parser(Consumer):
-    """Decodes each operation."""
+    """Decodes each operation, with its details."""
 
     def checkpoint(self) -> None:
         """Its sightings say more."""
+
+    def _query(self) -> str:
+        return f"from={self.cursor}&details=1"
 
     def _apply(self, lines: bytes) -> None:
         for line in lines.splitlines(keepends=True):
@@ -148,12 +157,10 @@ class Parser(Consumer):
                 fields = json.loads(line)
             except ValueError:
                 raise CutOff(f"a malformed line: {line[:100]!r}") from None
-            self._crc = zlib.crc32(line, self._crc)
-            content = Content.of(base64.b64decode(fields["operation_base64"]))
-            place = Place(fields["decree"], fields["index"])
-            self.reading.sightings.append(
-                Sighting(place, sys.intern(fields["client"]), content, fields["time_ns"], self._crc)
-            )
+            # Consumers get the same line without its details.
+            self._crc = zlib.crc32(line[: line.index(FIRST_DETAIL)], self._crc)
+            self._crc = zlib.crc32(memoryview(line)[line.index(VALUE) :], self._crc)
+            self.reading.sightings.append(sighting(fields, self._crc))
             self.cursor = fields["cursor"]
             self._on_operation()
 
@@ -178,17 +185,21 @@ class Replica(Parser):
 
 
 class SlowConsumer(Parser):
-    """Reads about as much as five small operations a second, and later as fast as it can."""
+    """Begins at an offset. Reads about as much as five small operations a second, and later as fast as it can."""
 
     SLOW_S = 45
     SIP_BYTES = 400
     SIP_S = 0.2
     buffer_bytes = None
 
-    def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str, slow_until: float) -> None:
+    def __init__(self, organisation: str, name: str, gateway: Endpoint, cursor: str, offset: int, slow_until: float) -> None:
         super().__init__(organisation, name, gateway, cursor)
         self.reading.is_whole = False
+        self._offset = offset
         self._slow_until = slow_until
+
+    def _query(self) -> str:
+        return super()._query() if self.reading.sightings else f"from=offset:{self._offset}&details=1"
 
     async def _read(self, stream: Stream) -> None:
         while time.monotonic() < self._slow_until:
@@ -197,3 +208,9 @@ class SlowConsumer(Parser):
         while True:
             self._take(stream.lines(len(BUFFER)))
             await asyncio.sleep(0.002 if stream.is_drained else 0)
+
+
+def sighting(fields: dict[str, Any], stream_crc: int) -> Sighting:
+    place = Place(fields["decree"], fields["index"])
+    offset = int(fields["offset"]) if "offset" in fields else None
+    return Sighting(place, sys.intern(fields["client"]), Record.parse(fields).content(), fields["time_ns"], stream_crc, offset)

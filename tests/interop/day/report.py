@@ -39,6 +39,9 @@ def figures(history: History) -> Iterator[str]:
     for pause in history.interruptions:
         took = min(pause.ended, history.ended) - pause.began
         yield f"interruption {when(history, pause.began)}: the gateway of {pause.organisation}, {took:.1f} s"
+    records = sum(bool(content.attributes_crc) for append in new for content in append.contents)
+    marks = sum(bool(one.mark) for one in history.openings)
+    yield f"with a key, headers or a null value: {records:,}; marks returned: {marks}; lags looked up: {len(history.backlogs)}"
     yield f"changes by admins: {len(history.changes)}; members that read the history: {len(history.entries)}"
     yield f"changes of the leader: {len(history.leader_changes)}"
     for change in history.leader_changes:

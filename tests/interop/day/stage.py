@@ -66,6 +66,7 @@ class Stage:
         self.cluster = Cluster(setting.founder or setting.program, setting.network, self.directory, self.processes)
         self.cluster.has_history = not setting.founder
         self.ledger = Ledger(self.history, Payloads(setting.seed))
+        self.ledger.has_records = not setting.founder
         self.admins = Admins(self.cluster, self.history, self.ledger.payloads.generator("admins"))
         self.audit = Audit(self.cluster, self.admins, self.history)
         self.watch = Watch(self.history, len(self.cluster.ops))
@@ -124,10 +125,13 @@ class Stage:
         self._prometheus.list_the_targets()
 
     async def cursor(self, gateway: Endpoint, end: str) -> str:
-        answer = await web.ask(gateway, "GET", "/order/end")
+        return str((await self.ends(gateway))[end])
+
+    async def ends(self, gateway: Endpoint, query: str = "") -> Any:
+        answer = await web.ask(gateway, "GET", f"/order/end{query}")
         if answer.status != 200:
             raise Mishap(f"/order/end answers {answer.status} {answer.text}")
-        return str(answer.json()[end])
+        return answer.json()
 
     def caller(self, organisation: str, gateway: Endpoint) -> Caller:
         self._callers.append(Caller(self.ledger, organisation, gateway))

@@ -1,4 +1,4 @@
-"""Upgrades the cluster of an earlier release as docs/upgrading.md says, and names its members."""
+"""Upgrades the cluster of an earlier release as docs/upgrading.md says, names its members and allows compression."""
 
 from .cluster import LABEL
 from .lags import Lags
@@ -11,6 +11,8 @@ async def upgrade(stage: Stage, lags: Lags) -> None:
         await stage.admins.change("set version=5")
     stage.cluster.has_history = True
     await _name_the_members(stage)
+    await stage.admins.change("set compression=on", "compression is on")
+    stage.ledger.has_records = True
 
 
 async def _replace_the_binary(stage: Stage, lags: Lags) -> None:

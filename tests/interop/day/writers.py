@@ -2,13 +2,17 @@
 
 import asyncio
 import itertools
+import math
 import time
+import zlib
+from base64 import b64decode, urlsafe_b64encode
 from collections import deque
 from collections.abc import Iterable
 from urllib.parse import quote
 
-from .history import Append, Content, Failure, History, Incident, Place
-from .payloads import Payloads, batch_body
+from .history import Append, Content, Failure, History, Incident, Opening, Place
+from .payloads import Payloads, with_attributes
+from .records import Record
 from .web import Answer, Connection, Endpoint
 
 LIGHT_PRODUCERS = 5
@@ -19,6 +23,11 @@ RETRIED = {0, 408, 502, 503, 504}
 RETRY_PAUSE_S = 0.25
 # A caller that has had no success for this long is shut out.
 STARVED_S = 30
+# The light producers below this number send bare operations.
+FIRST_WITH_RECORDS = 2
+# The import sends at most one in so many batches through its named producer, and opens that name again this often.
+MARKED_EVERY = 4
+REOPEN_S = 5
 
 
 class Ledger:
@@ -31,6 +40,8 @@ class Ledger:
         # When each newest decree was acknowledged.
         self.progress: deque[tuple[float, int]] = deque(maxlen=10_000)
         self.is_closing = False
+        # False while the protocol version is below 5.
+        self.has_records = True
         # The applications of these organisations have stopped.
         self.dismissed: set[str] = set()
 
@@ -97,11 +108,14 @@ class Caller:
 
     async def append(self, append: Append, path: str, body: bytes) -> bool:
         if not append.attempts:
+            append.needs_offsets = self.ledger.has_records
             self.ledger.history.appends.append(append)
         answer = await self.call("repeat" if append.is_repeat else "append", "POST", path, body, append)
         if answer:
             fields = answer.json()
             append.was_called_repeat = fields["repeat"]
+            first, last = (fields.get(name, fields.get("offset")) for name in ("first_offset", "last_offset"))
+            append.offsets = None if first is None else (int(first), int(last))
             self.ledger.acknowledge(append, Place.of(fields.get("first") or fields["cursor"]))
         return answer is not None
 
@@ -109,10 +123,12 @@ class Caller:
         append = Append(self.organisation, writer, [Content.of(operation)], due, key=key, is_repeat=is_repeat)
         return await self.append(append, "/order", operation)
 
-    async def append_batch(self, writer: str, key: str, operations: list[bytes], is_repeat: bool = False) -> bool:
-        contents = [Content.of(operation) for operation in operations]
-        append = Append(self.organisation, writer, contents, time.monotonic(), key=key, is_repeat=is_repeat)
-        return await self.append(append, "/order/batch", batch_body(operations))
+    async def append_batch(
+        self, writer: str, key: str, records: list[Record], is_repeat: bool = False, due: float | None = None
+    ) -> bool:
+        contents = [record.content() for record in records]
+        append = Append(self.organisation, writer, contents, due or time.monotonic(), key=key, is_repeat=is_repeat)
+        return await self.append(append, "/order/batch", _lines(records))
 
     def close(self) -> None:
         for connection in self._idle:
@@ -137,31 +153,47 @@ class NamedProducer:
         self._sequence = 0
 
     async def open(self) -> bool:
-        if opened := await self._caller.call("open", "POST", self._path):
-            self._generation = opened.json()["generation"]
-        return opened is not None
+        if not (answer := await self._caller.call("open", "POST", self._path)):
+            return False
+        opened = answer.json()
+        self._generation = opened["generation"]
+        mark = b64decode(opened["mark_base64"]) if "mark_base64" in opened else None
+        opening = Opening(time.monotonic(), self._caller.organisation, self.name, opened["next"], mark)
+        self._caller.ledger.history.openings.append(opening)
+        return True
 
     async def append(self, operation: bytes, due: float) -> bool:
         """After False, the sequence is in doubt."""
-        append = Append(self._caller.organisation, self.name, [Content.of(operation)], due, sequence=self._sequence)
-        self._sequence += 1
-        if await self._send(append, operation):
+        return await self._append("append", operation, [Content.of(operation)], due, None)
+
+    async def append_batch(self, records: list[Record], due: float, mark: bytes | None = None) -> bool:
+        return await self._append("batch", _lines(records), [record.content() for record in records], due, mark)
+
+    async def _append(self, route: str, body: bytes, contents: list[Content], due: float, mark: bytes | None) -> bool:
+        append = Append(self._caller.organisation, self.name, contents, due, sequence=self._sequence, mark=mark)
+        self._sequence += len(contents)
+        if await self._send(append, route, body):
             return True
         failure = self._caller.last_failure
         is_restored = failure and failure.reason == "fenced" and self._caller.ledger.history.standstills
-        return bool(is_restored) and await self._resume(append, operation)
+        return bool(is_restored) and await self._resume(append, route, body)
 
-    async def _send(self, append: Append, operation: bytes) -> bool:
-        path = f"{self._path}/append?generation={self._generation}&sequence={append.sequence}"
-        return await self._caller.append(append, path, operation)
+    async def _send(self, append: Append, route: str, body: bytes) -> bool:
+        path = f"{self._path}/{route}?generation={self._generation}&sequence={append.sequence}"
+        if append.mark:
+            path += f"&mark_base64={urlsafe_b64encode(append.mark).decode()}"
+        return await self._caller.append(append, path, body)
 
-    async def _resume(self, append: Append, operation: bytes) -> bool:
+    async def _resume(self, append: Append, route: str, body: bytes) -> bool:
         """docs/producers.md, "After a restore". If `next` is lower than it may be, the append is refused."""
         if not await self.open() or not (state := await self._caller.call("inspect", "GET", self._path)):
             return False
         if state.json()["next"] != self._sequence:
-            return await self._send(append, operation)
-        self._caller.ledger.acknowledge(append, Place.of(state.json()["cursor"]))
+            return await self._send(append, route, body)
+        # The state of a name has the cursor of its last operation, and no offset.
+        last = Place.of(state.json()["cursor"])
+        append.needs_offsets = False
+        self._caller.ledger.acknowledge(append, Place(last.decree, last.position - len(append.contents) + 1))
         return True
 
 
@@ -170,7 +202,7 @@ async def sleep_until(due: float) -> None:
 
 
 async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None:
-    """Sends one event at a time. Even numbers are named producers, and odd ones use keys."""
+    """Sends one event at a time. Even numbers are named producers, and odd ones use idempotency keys."""
     ledger = caller.ledger
     name = f"{caller.organisation}/light-{number}"
     draw = ledger.payloads.generator(name)
@@ -185,21 +217,27 @@ async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None
         if ledger.is_over_for(caller.organisation):
             return
         event = ledger.payloads.light(f"{name}/{count}", draw)
-        if has_keys:
+        has_attributes = ledger.has_records and number >= FIRST_WITH_RECORDS
+        records = [with_attributes(f"{name}/{count}", event, draw)] if has_attributes else []
+        if has_keys and records:
+            await caller.append_batch(name, f"{name}/{count}", records, due=due)
+        elif has_keys:
             await caller.append_with_key(name, f"{name}/{count}", event, due)
-        elif not await producer.append(event, due):
+        elif not await (producer.append_batch(records, due) if records else producer.append(event, due)):
             return
 
 
 class Import:
-    """A job that appends batches with keys. Its depth may change while it runs."""
+    """A job that appends batches with idempotency keys, and some with a name and marks. Its depth may change."""
 
-    def __init__(self, caller: Caller, bytes_per_s: float, in_flight_max: int) -> None:
+    def __init__(self, caller: Caller, producer: NamedProducer, bytes_per_s: float, in_flight_max: int) -> None:
         self.bytes_per_s = bytes_per_s
         self.in_flight_max = in_flight_max
         self.acknowledged_keys: list[str] = []
         self._caller = caller
         self._name = f"{caller.organisation}/import"
+        self._producer = producer
+        self._opened = -math.inf
         self._is_not_repeating = asyncio.Event()
         self._is_not_repeating.set()
 
@@ -216,9 +254,10 @@ class Import:
 
     async def _send(self, keys: Iterable[str], bytes_per_s: float, is_repeat: bool) -> None:
         in_flight: set[asyncio.Task[None]] = set()
+        marked: asyncio.Task[None] | None = None
         due = time.monotonic()
         async with asyncio.TaskGroup() as group:
-            for key in keys:
+            for count, key in enumerate(keys):
                 await sleep_until(due)
                 if not is_repeat:
                     await self._is_not_repeating.wait()
@@ -226,11 +265,27 @@ class Import:
                     _, in_flight = await asyncio.wait(in_flight, return_when=asyncio.FIRST_COMPLETED)
                 if self._caller.ledger.is_closing:
                     return
-                events = self._caller.ledger.payloads.batch(key)
+                records = self._caller.ledger.payloads.batch(key, self._caller.ledger.has_records)
                 # After a pause, the job makes up for at most a second. More would be a burst.
-                due = max(due, time.monotonic() - 1) + sum(map(len, events)) / bytes_per_s
-                in_flight.add(group.create_task(self._send_one(key, events, is_repeat)))
+                due = max(due, time.monotonic() - 1) + sum(record.size for record in records) / bytes_per_s
+                if not is_repeat and count % MARKED_EVERY == 0 and (not marked or marked.done()):
+                    in_flight.add(marked := group.create_task(self._send_marked(key, records)))
+                else:
+                    in_flight.add(group.create_task(self._send_one(key, records, is_repeat)))
 
-    async def _send_one(self, key: str, events: list[bytes], is_repeat: bool) -> None:
-        if await self._caller.append_batch(self._name, key, events, is_repeat) and not is_repeat:
+    async def _send_one(self, key: str, records: list[Record], is_repeat: bool) -> None:
+        if await self._caller.append_batch(self._name, key, records, is_repeat) and not is_repeat:
             self.acknowledged_keys.append(key)
+
+    async def _send_marked(self, source: str, records: list[Record]) -> None:
+        """The mark has the position in the source and a digest. Each opening must return the last one."""
+        if time.monotonic() > self._opened + REOPEN_S:
+            if not await self._producer.open():
+                return
+            self._opened = time.monotonic()
+        mark = source.encode() + zlib.crc32(records[-1].value or b"").to_bytes(4)
+        await self._producer.append_batch(records, time.monotonic(), mark if self._caller.ledger.has_records else None)
+
+
+def _lines(records: list[Record]) -> bytes:
+    return b"".join(record.line() for record in records)
