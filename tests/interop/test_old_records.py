@@ -9,7 +9,7 @@ import urllib.request
 from typing import Any
 
 from day.records import Record
-from support import PATIENCE_S, Cluster, eventually, get, released
+from support import PATIENCE_S, SWITCH, Cluster, eventually, get, released
 from test_old_readers import SMALL, start_gateway
 
 RECORDS = [
@@ -59,9 +59,9 @@ class Gateway:
 
 
 class Case(unittest.TestCase):
-    def begin(self, program: str = "twostep") -> None:
+    def begin(self, founder: str = "twostep", program: str = "twostep") -> None:
         self.old = released("0.4.0")
-        self.cluster = self.enterContext(Cluster(f"--order {SMALL}", program=program))
+        self.cluster = self.enterContext(Cluster(f"--order {SMALL}", program=founder))
         for node in range(4):
             self.cluster.start(f"node-{node}", f"{program} node --config config.toml")
         self.cluster.wait_ready()
@@ -175,7 +175,7 @@ class NewCluster(Case):
 
 class OldCluster(Case):
     def test_new_readers_work_without_offsets_and_records_are_refused_by_name(self) -> None:
-        self.begin(released("0.4.0"))
+        self.begin(released("0.4.0"), released("0.4.0"))
         new = self.new_gateway
         plain = [Record(record.value) for record in COMPRESSIBLE]
         self.assertIsNone(new.ask("", b"tea")["offset"])
@@ -205,3 +205,16 @@ class OldCluster(Case):
         new.ask("/consumers/index", json.dumps({"cursor": batch["first"]}).encode(), method="PUT")
         [consumer] = new.ask("/consumers")["consumers"]
         self.assertEqual((consumer["offset"], consumer["lag_operations"]), (None, None))
+
+    def test_a_running_gateway_has_offsets_and_records_from_the_switch_on(self) -> None:
+        self.begin(released("0.4.0"))
+        new = self.new_gateway
+        live = self.enterContext(urllib.request.urlopen(f"{new.url}?from=1&details=1", timeout=PATIENCE_S))
+        before = new.ask("", b"before", "kept")
+        self.cluster.run(SWITCH)
+        self.assertEqual(new.ask("/batch", lines(RECORDS))["first_offset"], "0")
+        self.assertEqual(new.ask("", b"before", "kept"), before | {"offset": None, "repeat": True})
+        self.assertEqual(new.ask("", b"after")["offset"], "4")
+        order = [json.loads(live.readline()) for _ in range(6)]
+        self.assertEqual([Record.parse(one) for one in order], [Record(b"before"), *RECORDS, Record(b"after")])
+        self.assertEqual([one.get("offset") for one in order], [None, *"01234"])

@@ -44,7 +44,7 @@ class SecondRelease(unittest.TestCase):
             for key, first in json.loads((cluster.path / "appended.json").read_text()).items():
                 request = urllib.request.Request(f"{cluster.url}/order", key.encode(), {"Idempotency-Key": key})
                 with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
-                    self.assertEqual(json.load(response), first | {"repeat": True})
+                    self.assertEqual(json.load(response), first | {"repeat": True, "offset": None})
             with redis.Redis(port=cluster.redis_port, decode_responses=True) as store:
                 self.assertEqual(store.hgetall("hash"), {"first": "kept", "last": "kept"})
                 self.assertEqual(store.zrange("sorted", 0, -1, withscores=True), [("last", 4.5), ("first", 5.5)])
@@ -81,7 +81,7 @@ class ThirdRelease(SecondRelease):
             for key, batch in json.loads((cluster.path / "batches.json").read_text()).items():
                 request = urllib.request.Request(f"{cluster.url}/order/batch", batch["body"].encode(), {"Idempotency-Key": key})
                 with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
-                    self.assertEqual(json.load(response), batch["answer"] | {"repeat": True})
+                    self.assertEqual(json.load(response), batch["answer"] | {"repeat": True, "first_offset": None, "last_offset": None})
             cluster.run("twostep cluster submit change --cluster admin-0")
             self.assertEqual(cluster.run("twostep client get counter --cluster new-client"), "151\n")
 
@@ -121,7 +121,7 @@ class FourthRelease(ThirdRelease):
             stored = json.loads((cluster.path / "producer.json").read_text())
             generation = stored["generation"]
             for sequence, operation in (30, b"before the snapshot"), (31, b"after the snapshot"):
-                first = stored["answers"][sequence]
+                first = stored["answers"][sequence] | {"offset": None}
                 self.assertEqual(self.append(cluster, generation, sequence, operation), (200, first | {"repeat": True, "next": 32}))
             for holder, sequence, reason in (stored["fenced"], 32, "fenced"), (generation, 31, "reused"), (generation, 0, "taken"):
                 self.assertEqual(self.append(cluster, holder, sequence, b"other")[1]["reason"], reason)
