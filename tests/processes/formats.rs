@@ -407,9 +407,9 @@ fn the_retention_and_the_consumers_of_the_fourth_release_hold() {
     assert_retention(&testnet, "retention = forever, consumer_hold = 33kB");
 }
 
-/// Resumes the producer `till`, which must skip exactly `appended` lines.
-fn assert_producer_continues(testnet: &Testnet, client: &Path, appended: u32) {
-    let input = numbers(0..appended + 1);
+/// Resumes the producer `till`, which must skip exactly `appended` lines, and compare the `last` one.
+fn assert_producer_continues(testnet: &Testnet, client: &Path, appended: u32, last: &str) {
+    let input = format!("{}{last}\nmore\n", numbers(1..appended));
     let resumed = append(client, "--producer till --resume --json", input);
     let range = resumed.ok().json();
     assert_eq!(range["count"], 1, "{resumed:?}");
@@ -422,7 +422,8 @@ fn a_cluster_that_the_fourth_release_salvaged_serves_its_order() {
     let testnet = running("salvaged");
     assert_order_begins_with(&testnet, &read(&testnet, "order.jsonl"));
     assert_retention(&testnet, "retention = 40kB, consumer_hold = 33kB");
-    assert_producer_continues(&testnet, &testnet.dir.path().join("old-client"), 35);
+    let client = testnet.dir.path().join("old-client");
+    assert_producer_continues(&testnet, &client, 35, "salvaged");
 }
 
 /// No survivor has learned the last operation, so only the votes in the backups have it.
@@ -439,5 +440,5 @@ fn the_survivors_of_the_fourth_release_give_a_new_cluster_their_votes() {
     let client = survivors.path().join("client-0");
     let join = format!("join {} --cluster client-0/cluster.toml", client.display());
     run_in(&testnet.dir, &join);
-    assert_producer_continues(&testnet, &client, 34);
+    assert_producer_continues(&testnet, &client, 34, "only voted for");
 }

@@ -61,8 +61,10 @@ mod producer_state;
 mod proofs;
 mod quotas;
 mod recipes;
+mod record_commands;
 #[cfg(feature = "redis")]
 mod redis_line;
+mod records;
 mod repair_rate;
 mod repeats;
 mod retention_command;

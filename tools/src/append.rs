@@ -1,21 +1,21 @@
 //! `twostep client append`: each line of the standard input is one operation.
 
 mod input;
+mod mark;
 mod named;
 mod places;
 mod progress;
+mod resume;
 
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use twostep_engine::__private::producers::is_valid_name;
 use twostep_engine::__private::quotas::check_quota_first;
-use twostep_engine::{AppendError, BatchError, ProducerError, SessionPool};
+use twostep_engine::{AppendError, BatchError, SessionPool};
 
-use self::input::{Batching, Lines, no_line, read_in_background};
-use self::named::Start;
+use self::input::{Batching, InputFormat, Lines, no_line, read_in_background};
 use self::places::{Format, Places};
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
@@ -28,33 +28,34 @@ pub struct AppendArgs {
     key: Option<String>,
     /// Append the lines in order as this named producer. This fences any earlier producer with the
     /// same client and name. Use it for long inputs
-    #[arg(long, value_name = "NAME", value_parser = name, conflicts_with = "key")]
+    #[arg(long, value_name = "NAME", value_parser = crate::producers::name, conflicts_with = "key")]
     producer: Option<String>,
     /// With --producer: skip one non-empty line for each operation that the producer has already
-    /// appended. Use it to rerun the same input after a failure
+    /// appended, and refuse an input that differs from them. Use it to rerun the same input after a
+    /// failure, or after the file has grown
     #[arg(long, requires = "producer", conflicts_with = "key")]
     resume: bool,
+    /// What each line of the input holds
+    #[arg(long, value_enum, default_value_t = InputFormat::Raw)]
+    format: InputFormat,
     /// Print one line of JSON per batch
     #[arg(long)]
     json: bool,
+    /// Also print the offset of each batch's first operation
+    #[arg(long)]
+    offsets: bool,
 }
 
 impl AppendArgs {
-    fn format(&self) -> Format {
-        if self.json {
-            Format::Json
-        } else {
-            Format::Text
+    fn output(&self) -> Format {
+        Format {
+            is_json: self.json,
+            has_offsets: self.offsets,
         }
     }
 }
 
 pub fn run(args: &AppendArgs, connection: &Connection) -> Result<ExitCode> {
-    let start = if args.resume {
-        Start::Resume
-    } else {
-        Start::FirstLine
-    };
     connection.with_pool(async |sessions| {
         // A script that repeats this command at a full quota must not send its input each time. A
         // repeated key, however, gets its place only from the order.
@@ -62,17 +63,11 @@ pub fn run(args: &AppendArgs, connection: &Connection) -> Result<ExitCode> {
             check_quota_first(sessions.client());
         }
         match &args.producer {
-            Some(name) => named::append(connection, sessions, name, start, args.format()).await,
+            Some(name) => named::append(args, connection, sessions, name).await,
             None => append_batches(args, sessions).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn name(text: &str) -> Result<String, ProducerError> {
-    is_valid_name(text)
-        .then(|| text.to_owned())
-        .ok_or(ProducerError::BadName)
 }
 
 async fn append_batches(args: &AppendArgs, sessions: &SessionPool) -> Result<()> {
@@ -80,7 +75,7 @@ async fn append_batches(args: &AppendArgs, sessions: &SessionPool) -> Result<()>
         Some(_) => Batching::One,
         None => Batching::AsTheyCome,
     };
-    let mut input = read_in_background(sessions.batch_bytes_max(), batching)?;
+    let mut input = read_in_background(sessions.batch_bytes_max(), batching, args.format)?;
     let mut appended = 0;
     while let Some(lines) = input.recv().await {
         let done = async { append(args, sessions, lines?).await }.await;
@@ -101,17 +96,18 @@ async fn append_batches(args: &AppendArgs, sessions: &SessionPool) -> Result<()>
 /// Returns the number of the last line.
 async fn append(args: &AppendArgs, sessions: &SessionPool, lines: Lines) -> Result<u64> {
     let key = args.key.as_ref().map(String::as_bytes);
-    let batch = match sessions.append_batch(&lines.operations, key).await {
+    let batch = match sessions.append_records(&lines.records, key).await {
         Ok(batch) => batch,
         Err(BatchError::Append(AppendError::Pool(error))) => bail!(error),
         Err(error) => bail!(Failure(Status::Refused, error.to_string())),
     };
     let places = Places {
-        count: lines.operations.len(),
+        count: lines.records.len(),
         first: batch.first,
         last: batch.last,
+        offset: batch.offset,
         is_repeat: batch.is_repeat,
     };
-    places.print(args.format());
+    places.print(args.output());
     Ok(lines.positions[places.count - 1].line)
 }

@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use twostep_crypto::ClusterId;
+use twostep_engine::__private::records::write_attribute_fields;
 use twostep_engine::proof::{self, ProvenRequest};
 
 use crate::numbers::grouped;
@@ -27,6 +28,9 @@ pub struct CheckArgs {
     /// For a proof: also print its operations after verifying it
     #[arg(long, requires = "id")]
     list: bool,
+    /// With --list: also print the offset, the key and the headers of each executed operation
+    #[arg(long, requires = "list")]
+    details: bool,
     /// Print the results as lines of JSON
     #[arg(long)]
     json: bool,
@@ -70,7 +74,7 @@ fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
         let (mut lines, mut written) = (BufWriter::new(tempfile::tempfile()?), Ok(()));
         let proven = proof::check(input, id, |one| {
             if written.is_ok() {
-                written = writeln!(lines, "{}", line(&one, args.json));
+                written = writeln!(lines, "{}", line(&one, args));
             }
         })?;
         let mut lines = written
@@ -115,7 +119,7 @@ fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
     Ok(())
 }
 
-fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
+fn line(one: &ProvenRequest<'_>, args: &CheckArgs) -> String {
     let (decree, index, client, session, seq) = (
         one.decree.0,
         one.index,
@@ -123,9 +127,13 @@ fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
         one.session.to_string(),
         one.seq.0,
     );
-    if is_json {
+    if args.json {
         let operation = hex::encode(one.operation);
-        return json!({"decree": decree, "index": index, "client": client, "session": session, "seq": seq, "part": one.is_part, "executed": one.is_executed, "operation": operation}).to_string();
+        let line = json!({"decree": decree, "index": index, "client": client, "session": session, "seq": seq, "part": one.is_part, "executed": one.is_executed, "operation": operation});
+        return match args.details {
+            true => with_details(line, one),
+            false => line.to_string(),
+        };
     }
     let part = if one.is_part { "part  " } else { "" };
     // The mark stands before the client, so that no operation can imitate it.
@@ -134,8 +142,51 @@ fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
     } else {
         ""
     };
-    format!(
-        "{decree}.{index}  {mark}{client}  {session} #{seq}  {part}{}",
-        one.operation.escape_ascii()
-    )
+    let value = match args.details {
+        true => details_in_words(one),
+        false => one.operation.escape_ascii().to_string(),
+    };
+    format!("{decree}.{index}  {mark}{client}  {session} #{seq}  {part}{value}")
+}
+
+/// Adds the fields that `client follow --format json` has for them.
+fn with_details(mut line: Value, one: &ProvenRequest<'_>) -> String {
+    if let Some(offset) = one.offset {
+        line["offset"] = offset.to_string().into();
+    }
+    let (mut line, record) = (line.to_string().into_bytes(), one.record());
+    let headers = record.headers.iter();
+    let headers = headers.map(|(name, value)| (name.as_str(), value.as_deref()));
+    let end = line.pop();
+    write_attribute_fields(
+        record.key.as_deref(),
+        headers,
+        record.value.is_none(),
+        &mut line,
+    );
+    line.extend(end);
+    String::from_utf8(line).expect("JSON is UTF-8")
+}
+
+/// All bytes stand escaped between quotes, so that none can imitate another field.
+fn details_in_words(one: &ProvenRequest<'_>) -> String {
+    let quoted = |bytes: Option<&[u8]>| {
+        bytes.map_or_else(
+            || "null".to_owned(),
+            |it| format!("\"{}\"", it.escape_ascii()),
+        )
+    };
+    let record = one.record();
+    let offset = one.offset.map(|offset| format!("offset:{offset}"));
+    let key = record
+        .key
+        .as_deref()
+        .map(|key| format!("key {}", quoted(Some(key))));
+    let headers = record.headers.iter().map(|(name, value)| {
+        let (name, value) = (quoted(Some(name.as_bytes())), quoted(value.as_deref()));
+        format!("header {name}={value}")
+    });
+    let value = format!("value {}", quoted(record.value.as_deref()));
+    let fields = offset.into_iter().chain(key).chain(headers).chain([value]);
+    Vec::from_iter(fields).join("  ")
 }

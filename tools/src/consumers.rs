@@ -1,13 +1,18 @@
 //! `twostep consumers`: lists, sets and deletes named consumers.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use tokio::time::timeout;
 use twostep_crypto::ClientId;
 use twostep_engine::__private::consumers::{consumer_json, consumer_owner, release, rewind};
 use twostep_engine::__private::members::{Names, read_members};
-use twostep_engine::{ConsumerError, ConsumerPosition, Cursor, SessionPool};
+use twostep_engine::__private::streams::parse_offset;
+use twostep_engine::{
+    ConsumerError, ConsumerPosition, Cursor, FollowError, OffsetError, SessionPool,
+};
 
 use crate::admin::grace_in_words;
 use crate::connection::Connection;
@@ -21,19 +26,30 @@ pub struct ConsumersArgs {
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
+    columns: Columns,
+    #[command(flatten)]
     connection: Connection,
+}
+
+#[derive(Args)]
+struct Columns {
+    /// Add two columns: the offset of each consumer's next operation, and how many operations wait
+    /// for it. --json always has both
+    #[arg(long)]
+    offsets: bool,
 }
 
 #[derive(Subcommand)]
 enum ConsumersCommand {
     /// List the consumers of all clients, with their lag. This is the default command
-    List,
+    List(Columns),
     /// Commit a cursor for one of this client's consumers, and print it. The first commit creates
     /// the consumer; later commits only move it forwards, unless you pass --rewind
     Set {
         /// The consumer's name
         name: String,
-        /// The position after which the consumer continues: a cursor, `oldest` or `newest`
+        /// The position after which the consumer continues: a cursor, `oldest` or `newest`. With
+        /// `offset:N`, the operation with that offset is its next one
         #[arg(value_parser = target)]
         cursor: Target,
         /// A digest of the consumer's state at that cursor. Use it to detect diverged replicas: the
@@ -64,6 +80,7 @@ enum Target {
     Oldest,
     Newest,
     After(Cursor),
+    Offset(u64),
 }
 
 fn target(text: &str) -> Result<Target, &'static str> {
@@ -71,26 +88,30 @@ fn target(text: &str) -> Result<Target, &'static str> {
         ("oldest", _) => Ok(Target::Oldest),
         ("newest", _) => Ok(Target::Newest),
         (_, Ok(cursor)) => Ok(Target::After(cursor)),
-        _ => Err("expected oldest, newest, or a cursor such as 5f3a09c1-17.0"),
+        _ => parse_offset(text).map(Target::Offset).ok_or("expected oldest, newest, or a cursor such as 5f3a09c1-17.0, or an offset such as offset:42"),
     }
 }
 
 pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
     args.connection.with_pool(async |pool| {
         match &args.what {
-            None | Some(ConsumersCommand::List) if args.json => {
+            None | Some(ConsumersCommand::List(_)) if args.json => {
                 for one in pool.consumers().await? {
                     print_line!("{}", consumer_json(&one));
                 }
             }
-            None | Some(ConsumersCommand::List) => print_table(&pool.consumers().await?),
+            None => print_table(&pool.consumers().await?, args.columns.offsets),
+            Some(ConsumersCommand::List(columns)) => {
+                let has_offsets = args.columns.offsets || columns.offsets;
+                print_table(&pool.consumers().await?, has_offsets);
+            }
             Some(ConsumersCommand::Set {
                 name,
                 cursor,
                 digest,
                 rewind: may_go_back,
             }) => {
-                let resolved = resolve(pool, *cursor).await?;
+                let resolved = resolve(pool, *cursor, args.connection.timeout).await?;
                 let stored = match may_go_back {
                     true => rewind(pool, name, resolved).await.map(|()| resolved)?,
                     false => set(pool, name, (*cursor, resolved), digest.as_deref()).await?,
@@ -114,11 +135,29 @@ pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
     })
 }
 
-async fn resolve(pool: &SessionPool, target: Target) -> Result<Cursor> {
+async fn resolve(pool: &SessionPool, target: Target, patience: Duration) -> Result<Cursor> {
     Ok(match target {
         Target::Oldest => pool.order_ends().await?.oldest(),
         Target::Newest => pool.order_ends().await?.newest(),
         Target::After(cursor) => cursor,
+        Target::Offset(offset) => cursor_before(pool, offset, patience).await?,
+    })
+}
+
+/// Its failures have the statuses of a cursor that the cluster refuses.
+async fn cursor_before(
+    pool: &SessionPool,
+    offset: u64,
+    patience: Duration,
+) -> Result<Cursor, Failure> {
+    let Ok(found) = timeout(patience, pool.client().cursor_before(offset)).await else {
+        let why =
+            format!("nothing changed: the cluster has not found offset {offset} within --timeout");
+        return Err(Failure(Status::Busy, why));
+    };
+    found.map_err(|error| match error {
+        OffsetError::Follow(FollowError::Read(_)) => Failure(Status::Busy, error.to_string()),
+        _ => Failure(Status::Refused, error.to_string()),
     })
 }
 
@@ -188,7 +227,7 @@ async fn cursor_of(pool: &SessionPool, name: &str, keys: ClientId) -> Option<Cur
     found.map(ConsumerPosition::cursor)
 }
 
-fn print_table(all: &[ConsumerPosition]) {
+fn print_table(all: &[ConsumerPosition], has_offsets: bool) {
     if all.is_empty() {
         return print_notice!("the cluster has no named consumers");
     }
@@ -203,10 +242,16 @@ fn print_table(all: &[ConsumerPosition]) {
         .map(|it| it.chars().count().max("MEMBER".len()))
         .max();
     let cell = |text: &str| width.map_or_else(String::new, |width| format!("{text:<width$}  "));
+    let offsets = |offset: &str, lag: &str| match has_offsets {
+        true => format!("{offset:>17}  {lag:>14}  "),
+        false => String::new(),
+    };
+    let figure = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
     print_line!(
-        "{:<32}  {:<30}  LAG DECREES  LAG SECONDS  STATE     {}NAME",
+        "{:<32}  {:<30}  {}LAG DECREES  LAG SECONDS  STATE     {}NAME",
         "CLIENT",
         "CURSOR",
+        offsets("OFFSET", "LAG OPERATIONS"),
         cell("MEMBER")
     );
     for (one, owner) in all.iter().zip(&owners) {
@@ -218,9 +263,10 @@ fn print_table(all: &[ConsumerPosition]) {
         };
         let owner = cell(owner.as_deref().unwrap_or("-"));
         print_line!(
-            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {owner}{}",
+            "{}  {:<30}  {}{:>11}  {:>11}  {state:<8}  {owner}{}",
             one.client(),
             one.cursor().to_string(),
+            offsets(&figure(one.offset()), &figure(one.lag_operations())),
             one.lag_decrees(),
             one.lag().as_secs(),
             one.name()

@@ -1,35 +1,37 @@
 //! `twostep client follow`: prints the order as a stream, or writes a proof of it.
 
-use std::fs::{File, Permissions};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::pin::pin;
+mod output;
+mod proof;
+
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
-use futures_util::future::{Either, select};
-use tokio::time::{sleep, timeout};
-use twostep_engine::__private::order::newest_decree;
-use twostep_engine::__private::{ProofForm, write_proof};
+use twostep_engine::__private::order::{newest_decree, passed};
+use twostep_engine::__private::streams::{Excerpt, parse_offset};
 use twostep_engine::node::program::start_log;
-use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart};
+use twostep_engine::{Client, Cursor, Decree, Follower, StreamStart};
 
+use self::output::{Format, ValueLine, write_record};
 use crate::connection::Connection;
-use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct FollowArgs {
-    /// Where to start: `oldest`, `newest`, a decree number, or a cursor from --json. With a cursor,
-    /// reading starts after it [default: newest; with --proof: oldest]
+    /// Where to start: `oldest`, `newest`, `offset:N`, a decree number, or a cursor. With a cursor,
+    /// reading starts after it [default: newest; with --proof or `--until newest`: oldest]
     #[arg(long, value_name = "START", value_parser = start)]
     from: Option<Start>,
-    /// Exit after this decree [default: never; with --proof: the newest]
-    #[arg(long, value_name = "DECREE")]
-    until: Option<u64>,
-    /// Print one line of JSON per operation, with its bytes in hexadecimal
+    /// Exit after this decree. With `newest`, exit after the operations that were acknowledged before
+    /// the command started [default: never; with --proof: newest]
+    #[arg(long, value_name = "DECREE|newest", value_parser = until)]
+    until: Option<Until>,
+    /// What to print for each operation
+    #[arg(long, value_enum, default_value_t = Format::Text, conflicts_with_all = ["json", "proof"])]
+    format: Format,
+    /// Print one line of JSON per operation, with its bytes in hexadecimal. For offsets, keys and
+    /// headers, use `--format json`
     #[arg(long)]
     json: bool,
     /// Write the decrees to this file as a proof that `twostep check` can verify offline
@@ -45,6 +47,22 @@ pub struct FollowArgs {
 enum Start {
     At(StreamStart),
     After(Cursor),
+    Offset(u64),
+}
+
+#[derive(Clone, Copy)]
+enum Until {
+    Decree(Decree),
+    Newest,
+}
+
+impl Until {
+    fn decree(self) -> Option<Decree> {
+        match self {
+            Until::Decree(decree) => Some(decree),
+            Until::Newest => None,
+        }
+    }
 }
 
 fn start(text: &str) -> Result<Start, &'static str> {
@@ -53,9 +71,17 @@ fn start(text: &str) -> Result<Start, &'static str> {
         ("newest", ..) => Ok(Start::At(StreamStart::Newest)),
         (_, Ok(decree), _) => Ok(Start::At(StreamStart::At(Decree(decree)))),
         (_, _, Ok(cursor)) => Ok(Start::After(cursor)),
-        _ => Err(
-            "expected oldest, newest, the number of a decree, or a cursor such as 5f3a09c1-17.0",
+        _ => parse_offset(text).map(Start::Offset).ok_or(
+            "expected oldest, newest, the number of a decree, or a cursor such as 5f3a09c1-17.0, or an offset such as offset:42",
         ),
+    }
+}
+
+fn until(text: &str) -> Result<Until, &'static str> {
+    match (text, text.parse()) {
+        ("newest", _) => Ok(Until::Newest),
+        (_, Ok(decree)) => Ok(Until::Decree(Decree(decree))),
+        _ => Err("expected newest, or the number of a decree"),
     }
 }
 
@@ -63,7 +89,7 @@ fn start(text: &str) -> Result<Start, &'static str> {
 pub fn run(args: &FollowArgs, connection: &Connection) -> Result<ExitCode> {
     let (log, _) = start_log("warn")?;
     let ended = connection.with_client(async |client| match &args.proof {
-        Some(path) => prove(args, (client, connection), path).await,
+        Some(path) => proof::write(args, (client, connection), path).await,
         None => print(args, client).await,
     });
     log.flush();
@@ -71,24 +97,27 @@ pub fn run(args: &FollowArgs, connection: &Connection) -> Result<ExitCode> {
 }
 
 async fn print(args: &FollowArgs, client: &Client) -> Result<()> {
-    let mut follower = match args.from.unwrap_or(Start::At(StreamStart::Newest)) {
+    let (usual_start, last) = match args.until {
+        Some(Until::Newest) => (StreamStart::Oldest, Some(newest_decree(client).await?)),
+        until => (StreamStart::Newest, until.and_then(Until::decree)),
+    };
+    let mut follower = match args.from.unwrap_or(Start::At(usual_start)) {
         Start::At(start) => client.follow(start).await?,
         Start::After(cursor) => client.follow_after(cursor).await?,
+        Start::Offset(offset) => client.follow_from_offset(offset).await?,
     };
-    let (mut has_ended, mut lines) = (false, Vec::new());
-    while !has_ended {
-        let operations = match args.until {
-            None => follower.next().await?,
-            Some(until) => {
-                let decrees = follower.next_decrees().await?;
-                has_ended = decrees.iter().any(|one| one.decree.0 >= until);
-                let wanted = decrees.into_iter().filter(|one| one.decree.0 <= until);
-                wanted.flat_map(|one| one.operations).collect()
-            }
-        };
+    let form = match args.format {
+        Format::Text if args.json => Some(ValueLine::Hex),
+        Format::Text => Some(ValueLine::Text),
+        Format::Raw => Some(ValueLine::Raw),
+        Format::Json => None,
+    };
+    let mut lines = Vec::new();
+    while last.is_none_or(|last| passed(&follower) < last) {
         lines.clear();
-        for one in &operations {
-            write_line(client, one, args.json, &mut lines)?;
+        match form {
+            Some(form) => read_values(client, &mut follower, last, form, &mut lines).await?,
+            None => read_records(client, &mut follower, last, &mut lines).await?,
         }
         match io::stdout().write_all(&lines) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
@@ -98,102 +127,38 @@ async fn print(args: &FollowArgs, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Ends once the cluster has been silent for `patience`, and `file` has not grown meanwhile.
-async fn stall(client: &Client, file: File, patience: Duration) -> Failure {
-    let length = || file.metadata().ok().map(|about| about.len());
-    loop {
-        let before = length();
-        if timeout(patience, newest_decree(client)).await.is_err() && length() == before {
-            let why = "the cluster has not answered within --timeout, so no proof was written";
-            return Failure(Status::Busy, why.to_owned());
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
-}
-
-/// Replaces the file only by a whole proof.
-async fn prove(
-    args: &FollowArgs,
-    (client, connection): (&Client, &Connection),
-    path: &Path,
+async fn read_values(
+    client: &Client,
+    follower: &mut Follower<'_>,
+    last: Option<Decree>,
+    form: ValueLine,
+    lines: &mut Vec<u8>,
 ) -> Result<()> {
-    let start = match args.from.unwrap_or(Start::At(StreamStart::Oldest)) {
-        Start::At(start) => start,
-        Start::After(cursor) => {
-            client.follow_after(cursor).await?;
-            StreamStart::At(twostep_engine::__private::order::check_cursor(client, cursor)?.decree)
+    let operations = match last {
+        None => follower.next().await?,
+        // The last decree may have no operation.
+        Some(last) => {
+            let decrees = follower.next_decrees().await?;
+            let wanted = decrees.into_iter().filter(|one| one.decree <= last);
+            wanted.flat_map(|one| one.operations).collect()
         }
     };
-    let (folder, cannot) = (connection.folder()?, || {
-        format!("cannot write {}", path.display())
-    });
-    let is_other =
-        path.metadata().is_ok_and(|about| about.len() > 0) && !crate::check::is_proof(path);
-    anyhow::ensure!(
-        !is_other,
-        "{}: exists and is no proof; choose another file",
-        path.display()
-    );
-    let beside = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    // Others will read a proof, so only the umask limits its permissions.
-    let file = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(beside.unwrap_or(Path::new(".")))
-        .map_err(|error| io::Error::from(error.kind()));
-    let mut file = BufWriter::new(file.with_context(cannot)?);
-    let stall = stall(
-        client,
-        file.get_ref().as_file().try_clone()?,
-        connection.timeout,
-    );
-    let form = if args.no_marks {
-        ProofForm::Unmarked
-    } else {
-        ProofForm::Marked
-    };
-    let write = write_proof(
-        client,
-        &folder,
-        start,
-        args.until.map(Decree),
-        form,
-        &mut file,
-    );
-    match select(pin!(write), pin!(stall)).await {
-        Either::Left((written, _)) => drop(written?),
-        Either::Right((failure, _)) => bail!(failure),
+    for one in &operations {
+        form.write(client, one, lines)?;
     }
-    let file = file.into_inner().map_err(io::IntoInnerError::into_error);
-    file.and_then(|file| Ok(file.persist(path)?))
-        .with_context(cannot)?;
-    let id = folder.cluster.configuration.shared_scope().cluster();
-    print_notice!(
-        "wrote {}; `twostep check {} --id {id}` verifies it",
-        path.display(),
-        crate::output::quoted(path)
-    );
     Ok(())
 }
 
-fn write_line(
-    through: &Client,
-    one: &OrderedOperation,
-    is_json: bool,
-    out: &mut Vec<u8>,
-) -> io::Result<()> {
-    let (decree, index, client, time) = (one.decree.0, one.index, one.client, one.time.0);
-    if is_json {
-        let (operation, cursor) = (
-            hex::encode(&one.operation),
-            through.cursor(one.decree, index),
-        );
-        return writeln!(
-            out,
-            r#"{{"client":"{client}","cursor":"{cursor}","decree":{decree},"index":{index},"operation":"{operation}","time_ns":{time}}}"#
-        );
+async fn read_records(
+    client: &Client,
+    follower: &mut Follower<'_>,
+    last: Option<Decree>,
+    lines: &mut Vec<u8>,
+) -> Result<()> {
+    let excerpt = Excerpt::read(follower).await?;
+    let entries = excerpt.entries();
+    for one in entries.take_while(|one| last.is_none_or(|last| one.decree <= last)) {
+        write_record(client, &one, lines)?;
     }
-    one.write_text(out);
-    writeln!(out)
+    Ok(())
 }

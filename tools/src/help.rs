@@ -4,7 +4,7 @@ use clap::Command;
 
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Append and follow", &["dev", "client", "gateway", "consumers", "check"]),
+    ("Append and follow", &["dev", "client", "gateway", "producers", "consumers", "check"]),
     ("Create a cluster", &["testnet", "keygen", "join", "node", "restore", "migrate"]),
     ("Operate a cluster", &["status", "top", "doctor", "safe-to-stop", "cluster", "lead", "backup"]),
     ("Build on the key-value store", &["lock", "elect", "barrier", "watch", "mirror"]),

@@ -54,6 +54,7 @@ mod numbers;
 mod old_names;
 mod output;
 mod passive;
+mod producers;
 mod recipes;
 mod restore;
 mod safe_to_stop;
@@ -116,6 +117,8 @@ enum What {
     Keygen(keygen::KeygenArgs),
     /// Append to the order, follow it, or use the key-value store
     Client(client::ClientArgs),
+    /// List this client's named producers, or delete one
+    Producers(producers::ProducersArgs),
     /// List named consumers and their lag, commit a cursor, or delete a consumer
     Consumers(consumers::ConsumersArgs),
     #[command(flatten)]
@@ -200,6 +203,7 @@ fn main() -> ExitCode {
         What::Join(args) => join::run(&args),
         What::Keygen(args) => keygen::run(&args),
         What::Client(args) => client::run(&args),
+        What::Producers(args) => producers::run(&args),
         What::Consumers(args) => consumers::run(&args),
         What::Recipe(recipe) => recipes::run(&recipe),
         What::Passive(args) => passive::run(&args),

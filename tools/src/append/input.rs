@@ -1,17 +1,23 @@
-//! Cuts the standard input into operations, one for each line that is not empty.
+//! Cuts the standard input into records, one for each line that is not empty.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::thread;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
 use tokio::sync::mpsc::{Receiver, channel};
 use twostep_engine::__private::order::BatchHead;
-use twostep_engine::BatchError;
+use twostep_engine::__private::records::{Queued, RECORDS_MAX, RecordLine};
+use twostep_engine::{BatchError, Record};
 
 use crate::exit::{Failure, Status};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const READ_BYTES: usize = 1 << 20;
+/// JSON takes less than this many times the bytes of its record. Empty headers grow the most.
+const JSON_GROWTH_MAX: usize = 32;
+/// Room for the other fields of a line, such as its cursor.
+const JSON_FIELDS_BYTES: usize = 4096;
 
 pub type Input = Receiver<Result<Lines>>;
 
@@ -21,11 +27,42 @@ pub enum Batching {
     AsTheyCome,
 }
 
-/// Operations that fit into one batch. An [`Input`] yields no empty batch.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum InputFormat {
+    /// The value of one operation, as it is
+    Raw,
+    /// JSON with `operation_base64`, and perhaps `key_base64`, `record_headers` and `is_null`. `client
+    /// follow --format json` writes it
+    Json,
+}
+
+impl InputFormat {
+    /// The longest line that can hold a record of a batch with this many bytes.
+    fn line_bytes_max(self, bytes_max: usize) -> usize {
+        match self {
+            InputFormat::Raw => bytes_max,
+            InputFormat::Json => JSON_GROWTH_MAX * bytes_max + JSON_FIELDS_BYTES,
+        }
+    }
+
+    /// None for an empty line.
+    fn parse(self, line: Vec<u8>) -> Result<Option<Record>, String> {
+        match self {
+            InputFormat::Raw => Ok((!line.is_empty()).then(|| Record::new(line))),
+            InputFormat::Json => match str::from_utf8(line.trim_ascii()) {
+                Ok("") => Ok(None),
+                Ok(text) => RecordLine::parse(text).map(Some),
+                Err(_) => Err("this is no UTF-8".to_owned()),
+            },
+        }
+    }
+}
+
+/// Records that fit into one batch. An [`Input`] yields no empty batch.
 #[derive(Default)]
 pub struct Lines {
-    pub operations: Vec<Vec<u8>>,
-    /// One for each operation.
+    pub records: Vec<Record>,
+    /// One for each record.
     pub positions: Vec<Position>,
     bytes: usize,
 }
@@ -45,11 +82,15 @@ pub fn no_line() -> Failure {
 }
 
 /// A thread reads the next batch while earlier ones are in flight.
-pub fn read_in_background(bytes_max: usize, batching: Batching) -> io::Result<Input> {
+pub fn read_in_background(
+    bytes_max: usize,
+    batching: Batching,
+    format: InputFormat,
+) -> io::Result<Input> {
     let (sender, batches) = channel(1);
     thread::Builder::new().spawn(move || {
         let input = BufReader::with_capacity(READ_BYTES, io::stdin());
-        let read = read(input, bytes_max, batching, |lines| {
+        let read = read(input, bytes_max, batching, format, |lines| {
             sender.blocking_send(Ok(lines)).is_ok()
         });
         if let Err(error) = read {
@@ -64,47 +105,36 @@ fn read(
     mut input: BufReader<impl Read>,
     bytes_max: usize,
     batching: Batching,
+    format: InputFormat,
     mut send: impl FnMut(Lines) -> bool,
 ) -> Result<()> {
     let refused = |why: String| Failure(Status::Refused, why);
-    let (mut lines, line_bytes_max) = (
-        Lines::default(),
-        bytes_max.saturating_sub(BatchHead::MEMBER_BYTES),
-    );
-    let is_one_batch = batching == Batching::One;
-    let mut offset = 0;
+    let record_bytes_max = bytes_max.saturating_sub(BatchHead::MEMBER_BYTES);
+    let line_bytes_max = format.line_bytes_max(bytes_max);
+    let (is_one_batch, records_max) = match batching {
+        Batching::One => (true, RECORDS_MAX),
+        Batching::AsTheyCome => (false, BatchHead::MEMBERS_MAX),
+    };
+    let (mut lines, mut offset) = (Lines::default(), 0);
     for number in 1.. {
-        let (mut line, mut limited) = (Vec::new(), (&mut input).take(bytes_max as u64));
+        let (mut line, mut limited) = (Vec::new(), (&mut input).take(line_bytes_max as u64));
         let length = limited
             .read_until(b'\n', &mut line)
             .context("cannot read the standard input")?;
         offset += length as u64;
-        if number == 1 && matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            bail!(refused(
-                "line 1 is UTF-16; save the file as UTF-8".to_owned()
-            ));
-        } else if number == 1 && line.starts_with(BYTE_ORDER_MARK) {
-            line.drain(..BYTE_ORDER_MARK.len());
-        }
-        let has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
-        line.pop_if(|last| *last == b'\r');
-        // In an input with line feeds, a CR within a line is a byte of the operation.
-        if number == 1 && !has_line_feed && line.contains(&b'\r') {
-            bail!(refused(
-                "the lines of the input end with CR alone; convert them with `tr '\\r' '\\n'`, \
-                 or add a line feed at the end if the input is one operation"
-                    .to_owned()
-            ));
-        }
-        if line.len() > line_bytes_max {
-            bail!(refused(format!(
-                "line {number} has more than {line_bytes_max} bytes; raise request_bytes_max"
-            )));
-        }
-        if !line.is_empty() {
-            let bytes = BatchHead::MEMBER_BYTES + line.len();
-            let is_full =
-                lines.bytes + bytes > bytes_max || lines.operations.len() == BatchHead::MEMBERS_MAX;
+        let is_cut = length == line_bytes_max && line.last() != Some(&b'\n');
+        strip(&mut line, number == 1).map_err(|why| refused(why.to_owned()))?;
+        let too_long = || {
+            refused(format!(
+                "line {number} has more than {record_bytes_max} bytes; raise request_bytes_max"
+            ))
+        };
+        ensure!(!is_cut, too_long());
+        let record = format.parse(line);
+        if let Some(record) = record.map_err(|why| refused(format!("line {number}: {why}")))? {
+            let bytes = BatchHead::MEMBER_BYTES + Queued::of_record(&record, &[]).bytes();
+            ensure!(bytes <= bytes_max, too_long());
+            let is_full = lines.bytes + bytes > bytes_max || lines.records.len() == records_max;
             if is_full && is_one_batch {
                 bail!(refused(format!(
                     "line {number}: {}",
@@ -113,7 +143,7 @@ fn read(
             } else if is_full && !send(std::mem::take(&mut lines)) {
                 break;
             }
-            lines.operations.push(line);
+            lines.records.push(record);
             lines.positions.push(Position {
                 line: number,
                 offset,
@@ -122,11 +152,28 @@ fn read(
         }
         // The next line may take long.
         let is_due = length == 0 || !is_one_batch && !input.buffer().contains(&b'\n');
-        if is_due && !lines.operations.is_empty() && !send(std::mem::take(&mut lines))
-            || length == 0
-        {
+        if is_due && !lines.records.is_empty() && !send(std::mem::take(&mut lines)) || length == 0 {
             break;
         }
+    }
+    Ok(())
+}
+
+/// Removes the ending of a line, and the byte order mark of the first one.
+fn strip(line: &mut Vec<u8>, is_first: bool) -> Result<(), &'static str> {
+    if is_first && matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Err("line 1 is UTF-16; save the file as UTF-8");
+    } else if is_first && line.starts_with(BYTE_ORDER_MARK) {
+        line.drain(..BYTE_ORDER_MARK.len());
+    }
+    let has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
+    line.pop_if(|last| *last == b'\r');
+    // In an input with line feeds, a CR within a line is a byte of the operation.
+    if is_first && !has_line_feed && line.contains(&b'\r') {
+        return Err(
+            "the lines of the input end with CR alone; convert them with `tr '\\r' '\\n'`, \
+             or add a line feed at the end if the input is one operation",
+        );
     }
     Ok(())
 }
@@ -138,10 +185,18 @@ mod tests {
     fn batches(input: &[u8], batching: Batching) -> Result<Vec<String>, String> {
         let mut all = Vec::new();
         let collect = |lines: Lines| {
-            all.push(String::from_utf8(lines.operations.join(&b'|')).unwrap());
+            let values = Vec::from_iter(lines.records.iter().map(Record::operation));
+            all.push(String::from_utf8(values.join(&b'|')).unwrap());
             true
         };
-        read(BufReader::new(input), 60, batching, collect).map_err(|why| why.to_string())?;
+        read(
+            BufReader::new(input),
+            60,
+            batching,
+            InputFormat::Raw,
+            collect,
+        )
+        .map_err(|why| why.to_string())?;
         Ok(all)
     }
 

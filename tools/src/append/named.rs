@@ -16,30 +16,31 @@ use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::producers::{NamedAppend, Names};
+use twostep_engine::__private::records::Queued;
 use twostep_engine::node::ClusterFile;
 use twostep_engine::node::program::explained;
-use twostep_engine::{Delivery, Producer, ProducerError, SessionPool};
+use twostep_engine::{Client, Delivery, Producer, ProducerError, Record, SessionPool};
 
+use super::AppendArgs;
 use super::input::{Batching, Input, Lines, Position, no_line, read_in_background};
+use super::mark::Mark;
 use super::places::{Format, Places};
 use super::progress::Progress;
+use super::resume::{Differs, Evidence};
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Start {
-    FirstLine,
-    /// After as many lines as the name has operations.
-    Resume,
-}
-
 /// One run of the command, from the moment at which it holds the name.
-struct Run {
+struct Run<'a> {
+    client: &'a Client,
+    name: &'a str,
     producer: Producer,
     /// How many operations the name had when this run opened it.
     earlier: u64,
-    start: Start,
+    /// Some if the run skips as many lines as the name has operations.
+    evidence: Option<Evidence>,
     in_flight: RefCell<VecDeque<SentLine>>,
     /// The last line that is surely appended, by this run or an earlier one.
     reached: Cell<Position>,
@@ -62,11 +63,10 @@ fn came_with_restore(connection: &Connection) -> Result<bool> {
 }
 
 pub async fn append(
+    args: &AppendArgs,
     connection: &Connection,
     sessions: &SessionPool,
     name: &str,
-    start: Start,
-    format: Format,
 ) -> Result<()> {
     let client = sessions.client();
     let cannot_open =
@@ -78,24 +78,28 @@ pub async fn append(
     let is_newcomer = came_with_restore(connection)?;
     let mut progress = Progress::new();
     let bytes_max = NamedAppend::bytes_max(name, client.request_bytes_max());
-    let mut input = read_in_background(bytes_max, Batching::AsTheyCome)?;
+    let mut input = read_in_background(bytes_max, Batching::AsTheyCome, args.format)?;
     // Opening the name fences its holder, so an unusable input must fail before that.
     let first = input.recv().await.ok_or_else(no_line)?;
     let first = first.context("cannot append the input")?;
-    let run = Run::new(
-        client.producer(name).await.with_context(cannot_open)?,
-        start,
-    );
-    if is_newcomer && start == Start::Resume && run.earlier == 0 {
+    let producer = client.producer(name).await.with_context(cannot_open)?;
+    let mut run = Run::new(client, name, producer);
+    if is_newcomer && args.resume && run.earlier == 0 {
         let why = format!(
             "this client has appended nothing as {name:?}, but a client from before the restore may have; this run has appended nothing. Use the old client's folder, after `twostep join OLD --cluster FILE`. If the name is new, leave --resume out once"
         );
         bail!(Failure(Status::Refused, why));
     }
+    if args.resume && run.earlier > 0 {
+        let found = Evidence::find(sessions, name, &run.producer, connection.timeout).await;
+        run.evidence = Some(found.with_context(|| {
+            format!("cannot compare the input with the producer {name:?}, so this run has appended nothing")
+        })?);
+    }
     let work = run.drive(
         run.send_all(first, input),
         connection.timeout,
-        format,
+        args.output(),
         &mut progress,
     );
     // Otherwise tokio would interrupt each run of places after 128 lines.
@@ -103,7 +107,6 @@ pub async fn append(
         .await
         .map_err(|error| run.failure(&error))?;
     if count < run.skipped() {
-        progress.hide();
         let why = format!(
             "the producer {name:?} has {} operations, but the input has only {count}; this run has appended nothing. Resume with the whole input, or use another name",
             run.earlier
@@ -118,12 +121,14 @@ pub async fn append(
     Ok(())
 }
 
-impl Run {
-    fn new(producer: Producer, start: Start) -> Run {
+impl<'a> Run<'a> {
+    fn new(client: &'a Client, name: &'a str, producer: Producer) -> Run<'a> {
         Run {
+            client,
+            name,
             earlier: producer.next_sequence(),
             producer,
-            start,
+            evidence: None,
             in_flight: RefCell::default(),
             reached: Cell::default(),
             has_appended: Cell::new(false),
@@ -132,34 +137,59 @@ impl Run {
 
     /// How many operations of the input this run leaves out.
     fn skipped(&self) -> u64 {
-        match self.start {
-            Start::FirstLine => 0,
-            Start::Resume => self.earlier,
-        }
+        self.evidence.as_ref().map_or(0, |_| self.earlier)
     }
 
     /// Returns the number of operations in the input.
     async fn send_all(&self, mut lines: Lines, mut input: Input) -> Result<u64> {
-        let (skipped, mut count) = (self.skipped(), 0);
+        let mut read = Mark::default();
         loop {
-            for (operation, position) in lines.operations.into_iter().zip(lines.positions) {
-                count += 1;
-                if count <= skipped {
+            let room = self.marked_bytes_max();
+            for (record, position) in lines.records.iter().zip(lines.positions) {
+                read.add(record);
+                if read.count > self.skipped() {
+                    let mark = read.to_bytes();
+                    // The longest lines leave no room for a mark.
+                    let fits = Some(Queued::of_record(record, &mark).bytes()) <= room;
+                    let mark = if fits { &mark[..] } else { &[] };
+                    self.send(record, mark, position).await?;
+                } else if let Some(evidence) = &self.evidence
+                    && read.count == self.earlier
+                {
+                    evidence.check(self.name, read, record, position.line)?;
                     self.reached.set(position);
-                } else {
-                    let delivery = self.producer.send(operation).await?;
-                    self.in_flight
-                        .borrow_mut()
-                        .push_back(SentLine { delivery, position });
                 }
             }
             // If neither the input nor the producer ever waited, uncollected places would pile up.
             yield_now().await;
             match input.recv().await {
                 Some(next) => lines = next?,
-                None => return Ok(count),
+                None => return Ok(read.count),
             }
         }
+    }
+
+    /// The room for a record and its mark. None if this run stores no marks.
+    fn marked_bytes_max(&self) -> Option<usize> {
+        // A mark stands for the input, so the name must have no operation from elsewhere.
+        let covers_name = self.skipped() == self.earlier;
+        let has_marks = Rule::Records.holds_in(self.client.configuration().version());
+        let bytes_max = NamedAppend::bytes_max(self.name, self.client.request_bytes_max());
+        (covers_name && has_marks).then(|| bytes_max.saturating_sub(BatchHead::MEMBER_BYTES))
+    }
+
+    async fn send(&self, record: &Record, mark: &[u8], position: Position) -> Result<()> {
+        let delivery = match self.producer.send_marked(record, mark).await {
+            Err(
+                error @ (ProducerError::TooLarge(_)
+                | ProducerError::OperationTooLarge(_)
+                | ProducerError::RecordsUnsupported),
+            ) => return Err(error).context(format!("line {}", position.line)),
+            sent => sent?,
+        };
+        let sent = SentLine { delivery, position };
+        self.in_flight.borrow_mut().push_back(sent);
+        Ok(())
     }
 
     /// Prints places while `sending` runs. Its result, also an error, waits for the lines in flight.
@@ -220,7 +250,7 @@ impl Run {
         {
             let cursor = outcome?;
             if !runs.last_mut().is_some_and(|run| run.extend(cursor)) {
-                runs.push(Places::of(cursor));
+                runs.push(Places::of(cursor, oldest.delivery.offset()));
             }
             self.reached.set(oldest.position);
             self.has_appended.set(true);
@@ -231,6 +261,9 @@ impl Run {
 
     /// Says what is appended, why the run has ended, and how to continue.
     fn failure(&self, error: &Error) -> Failure {
+        if let Some(Differs(why)) = error.downcast_ref() {
+            return Failure(Status::Refused, why.clone());
+        }
         let status = match self.has_appended.get() {
             true => Status::Unknown,
             false => Status::of(error).unwrap_or(Status::Failed),

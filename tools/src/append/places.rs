@@ -4,9 +4,9 @@ use serde_json::json;
 use twostep_engine::Cursor;
 
 #[derive(Clone, Copy)]
-pub enum Format {
-    Text,
-    Json,
+pub struct Format {
+    pub is_json: bool,
+    pub has_offsets: bool,
 }
 
 /// Consecutive places in one decree.
@@ -14,15 +14,18 @@ pub struct Places {
     pub count: usize,
     pub first: Cursor,
     pub last: Cursor,
+    /// That of the first place. None before protocol version 5, and on an ABCI chain.
+    pub offset: Option<u64>,
     pub is_repeat: bool,
 }
 
 impl Places {
-    pub fn of(cursor: Cursor) -> Places {
+    pub fn of(cursor: Cursor, offset: Option<u64>) -> Places {
         Places {
             count: 1,
             first: cursor,
             last: cursor,
+            offset,
             is_repeat: false,
         }
     }
@@ -39,13 +42,21 @@ impl Places {
 
     pub fn print(&self, format: Format) {
         let (count, first, last) = (self.count, self.first.to_string(), self.last.to_string());
-        match format {
-            Format::Json => print_line!(
-                "{}",
-                json!({"count": count, "first": first, "last": last, "repeat": self.is_repeat})
-            ),
-            Format::Text if self.is_repeat => print_line!("{count}  {first}  {last}  repeat"),
-            Format::Text => print_line!("{count}  {first}  {last}"),
+        let offset = format
+            .has_offsets
+            .then(|| self.offset.map(|it| it.to_string()));
+        if format.is_json {
+            let mut line =
+                json!({"count": count, "first": first, "last": last, "repeat": self.is_repeat});
+            if let Some(offset) = offset {
+                line["offset"] = offset.into();
+            }
+            return print_line!("{line}");
         }
+        let offset = offset.map_or_else(String::new, |it| {
+            format!("  {}", it.as_deref().unwrap_or("-"))
+        });
+        let repeat = if self.is_repeat { "  repeat" } else { "" };
+        print_line!("{count}  {first}  {last}{offset}{repeat}");
     }
 }
