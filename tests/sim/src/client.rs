@@ -13,9 +13,11 @@ mod processes;
 pub(crate) mod producing;
 mod quota;
 mod reading;
+pub(crate) mod record_user;
 mod recording;
 pub(crate) mod retaining;
 pub(crate) mod scheduled;
+mod spoiling;
 mod storing;
 mod visiting;
 
@@ -41,6 +43,7 @@ use self::numbers::OldNumbers;
 use self::processes::Impatience;
 use self::producing::{Producing, Records};
 use self::reading::Read;
+use self::record_user::RecordUser;
 use self::recording::{Appended, Intent};
 use self::retaining::RetentionCalls;
 use self::scheduled::ScheduledCalls;
@@ -51,6 +54,7 @@ use crate::judge;
 use crate::lies::Lies;
 use crate::random::Random;
 use crate::reached::Reached;
+use crate::scenario::resources::RecordsPlan;
 use crate::scenario::{CLOCKS_BEGIN, ClientLoad};
 use crate::topology::client_identity;
 use crate::visit::Visit;
@@ -312,6 +316,28 @@ impl SimClient {
         self.die_and_return(Time(0));
     }
 
+    /// Most processes then send records, and the others stay with release 0.4.0. Call it after
+    /// [`add_producers`](Self::add_producers).
+    pub(crate) fn add_records(&mut self, plan: RecordsPlan, seed: u64) {
+        let mut random = Random::fork(seed, &format!("records of client {}", self.place));
+        if random.chance(200) {
+            return;
+        }
+        if let Some(producing) = &mut self.producing {
+            producing.records.user = RecordUser::new(Some(plan), Random::new(random.word()));
+        }
+        self.store.send_records(RecordUser::new(Some(plan), random));
+    }
+
+    fn follow_version(&mut self) {
+        if Rule::Records.holds_in(self.cluster.configuration.version()) {
+            self.store.records.on_version_5();
+            if let Some(producing) = &mut self.producing {
+                producing.records.user.on_version_5();
+            }
+        }
+    }
+
     pub(crate) fn produced(&self) -> Option<&Records> {
         let of_bulk = self.scheduled.bulk.as_ref().map(|bulk| &bulk.records);
         of_bulk.or(self.producing.as_ref().map(|producing| &producing.records))
@@ -425,6 +451,7 @@ impl SimClient {
 
     /// Opens sessions, makes calls and sends. `up`: the nodes that are up.
     pub fn turn(&mut self, now: Time, up: NodeSet) {
+        self.follow_version();
         self.follow_impatience(now);
         self.follow_visit(now, up.minus(self.unreached.into_iter().collect()));
         self.set_unreached(self.unreached, now);
@@ -675,7 +702,7 @@ impl SimClient {
     fn on_ended(&mut self, token: u64, call: Call, end: call_history::End, now: Time) {
         self.record_end(token, &call, &end, now);
         let answered = (end != call_history::End::Unknown).then_some(now.0);
-        if let Intent::Append(append) = call.intent.clone() {
+        if let Intent::Append(append, _) = call.intent.clone() {
             let is_open = answered.is_none() && append.key().is_some();
             self.reached
                 .note_times("keyed append to repeat after unknown", is_open.into());

@@ -78,7 +78,9 @@ pub mod __private {
     use crate::scenario::Mix;
     pub use crate::scenario::day::{Burst, Day, DayEvent};
     pub use crate::scenario::layout::{Layout, ScenarioInLayout};
-    pub use crate::scenario::resources::{Flaw, MembersPlan, Resources, SignatureCosts};
+    pub use crate::scenario::resources::{
+        Flaw, MembersPlan, RecordsPlan, Resources, SignatureCosts,
+    };
     use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
@@ -95,7 +97,7 @@ pub mod __private {
         mix.draw(seed)
     }
 
-    /// The same world before the seed draws members.
+    /// The same world before the seed draws members and records.
     pub fn draw_without_members(mix: &Mix, seed: u64) -> ScenarioInLayout {
         mix.draw_without_members(seed)
     }

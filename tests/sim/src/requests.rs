@@ -23,6 +23,20 @@ pub(crate) struct OrderedRequest<'a> {
     pub member: u32,
     /// What a follower gets for the request.
     pub streamed: Option<Vec<u8>>,
+    /// Whether it stands for an operation of a compressed batch. Its request then has no bytes.
+    pub is_compressed: bool,
+    /// The first operation of a batch has the stored length of all its attributes, or of its block.
+    pub annex_bytes: usize,
+    /// The last operation of a named append has its mark.
+    pub mark: &'a [u8],
+}
+
+/// An annex that has run, read as `engine/docs/records.md` describes it.
+struct Annex<'a> {
+    mark: &'a [u8],
+    stored: &'a [u8],
+    /// The number of operations in its block. 0 if the batch is plain.
+    count: u32,
 }
 
 /// Simulated clients send the same bytes many times, so a label also names the call. All repeats of
@@ -37,16 +51,27 @@ pub(crate) enum CallName {
     },
 }
 
-/// Leaves out the marks of new keys. Each request has the client that followers of all releases report.
+/// Leaves out the marks of new keys and the annexes, and has a request for each operation of a compressed
+/// batch that has run. Each request has the client that followers of all releases report.
 pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
     let mut streamed = BTreeMap::new();
     decree.operations(|index, _, operation| drop(streamed.insert(index, operation.to_vec())));
     let mut all: Vec<OrderedRequest<'_>> = Vec::new();
-    let mut indexes = 0..;
+    let mut next_index = 0;
     for bundle in decree.batch.bundles() {
         let first = all.len();
-        for (request, index) in bundle.requests().zip(&mut indexes) {
+        for request in bundle.requests() {
+            let index = next_index;
+            next_index += 1;
             if all.len() == first && is_key_mark(&request) {
+                continue;
+            }
+            if all[first..].last().is_some_and(|it| it.has_annex(&request)) {
+                if decree.note.skipped.binary_search(&index).is_err() {
+                    let annex = Annex::read(request.operation);
+                    next_index = next_index.max(index + annex.count);
+                    annex.add_to(&mut all, index, &mut streamed);
+                }
                 continue;
             }
             let before = all[first..].last().filter(|before| {
@@ -64,9 +89,13 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
                 is_named: before.map_or(is_named_append(&request), |before| before.is_named),
                 member: before.map_or(0, |before| before.member + 1),
                 streamed: streamed.remove(&index),
+                is_compressed: false,
+                annex_bytes: 0,
+                mark: &[],
             });
         }
     }
+    assert!(streamed.is_empty(), "each operation has a request");
     all
 }
 
@@ -82,7 +111,62 @@ fn is_key_mark(request: &Request<'_>) -> bool {
         && matches!(request.operation, [b'k', keys @ ..] if keys.len() == 16)
 }
 
+impl<'a> Annex<'a> {
+    fn read(bytes: &'a [u8]) -> Annex<'a> {
+        let (mark, stored) = bytes[3..].split_at(bytes[2].into());
+        let count = stored.first_chunk().filter(|_| bytes[1] & 1 == 1);
+        Annex {
+            mark,
+            stored,
+            count: count.map_or(0, |count| u32::from_le_bytes(*count)),
+        }
+    }
+
+    /// `all` ends with the head and the members of its append.
+    fn add_to(
+        &self,
+        all: &mut Vec<OrderedRequest<'a>>,
+        index: u32,
+        streamed: &mut BTreeMap<u32, Vec<u8>>,
+    ) {
+        for (member, index) in (1..=self.count).zip(index..) {
+            let before = all.last().expect("an annex follows a head");
+            let operation = streamed.remove(&index);
+            all.push(OrderedRequest {
+                request: Request {
+                    kind: RequestKind::Operation,
+                    operation: &[],
+                    ..before.request
+                },
+                index,
+                member,
+                streamed: Some(operation.expect("a block has as many operations as it claims")),
+                is_compressed: true,
+                ..*before
+            });
+        }
+        let last = all.len() - 1;
+        let first = last - all[last].member.saturating_sub(1) as usize;
+        all[first].annex_bytes = self.stored.len();
+        all[last].mark = self.mark;
+    }
+}
+
 impl OrderedRequest<'_> {
+    /// What the retention counts for it, beside a fixed amount. A compressed batch counts once.
+    pub fn stored_bytes(&self) -> Option<usize> {
+        if self.is_compressed {
+            return (self.member == 1).then_some(self.annex_bytes);
+        }
+        Some(self.streamed.as_ref()?.len() + self.annex_bytes)
+    }
+
+    fn has_annex(&self, next: &Request<'_>) -> bool {
+        next.kind == RequestKind::Admin
+            && next.operation.first() == Some(&b'x')
+            && (next.session, next.seq) == (self.request.session, self.request.seq)
+    }
+
     /// None if a follower gets nothing for the request.
     pub fn label(&self) -> Option<Vec<u8>> {
         // The bytes of a producer name their sequence themselves.

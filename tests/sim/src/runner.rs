@@ -444,6 +444,7 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         format!("the snapshot of {} is not certified", world.images.newest)
     })?;
     world.compare_states()?;
+    world.survey_learners()?;
     world.judge_guarantees()?;
     world.judge_calls()?;
     world.judge_store()?;

@@ -48,6 +48,7 @@ mod producers;
 mod progress;
 mod promptness;
 mod queue;
+mod records;
 mod restoring;
 mod retention;
 mod retried;
@@ -95,6 +96,7 @@ use self::node::Node;
 use self::operator::Operator;
 use self::producers::Producers;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
+use self::records::RecordKeeping;
 use self::retention::Retaining;
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
@@ -140,6 +142,7 @@ pub struct World<'f> {
     late: Option<LateMessages>,
     producers: Producers,
     retaining: Retaining,
+    records: RecordKeeping,
     members: Members,
     key_limits: KeyLimits,
     mirror: Option<SimMirror>,
@@ -301,7 +304,14 @@ impl<'f> World<'f> {
         let next_place = scenario.clients.count + usize::from(retaining.hostile.is_some());
         let members = Members::new(resources.members, &mut scenario, next_place, seed);
         let (model, f, roles) = (scenario.model, scenario.f, layout.roles(&scenario));
-        let configuration = Arc::new(first_configuration(&scenario, layout, &retaining, &members));
+        let plan = resources.records;
+        let needs_admin = retaining.needs_admin() || plan.is_some_and(|it| it.has_admin);
+        let mut configuration =
+            first_configuration(&scenario, layout, &retaining, &members, needs_admin);
+        if plan.is_some_and(|it| it.is_founded_with_compression) {
+            configuration = records::founded_with_compression(&configuration);
+        }
+        let configuration = Arc::new(configuration);
         let mix = scenario.clients.mix;
         let (nodes, byzantine) = (roles.len() + scenario.spares, factory.byzantine());
         let first = Membership { model, f, roles };
@@ -325,6 +335,9 @@ impl<'f> World<'f> {
             has_operator && scenario.tuning.snapshots_may_differ && !scenario.tuning.tentative;
         for client in &mut clients {
             client.orders_questions = !is_external;
+            if let Some(plan) = plan {
+                client.add_records(plan, seed);
+            }
         }
         let mut statements =
             StatementChecker::new(&first, nodes, scenario.limits.window, byzantine);
@@ -344,6 +357,7 @@ impl<'f> World<'f> {
             late: None,
             producers: Producers::new(seed),
             retaining,
+            records: RecordKeeping::new(plan, seed),
             members,
             key_limits: KeyLimits::STATED,
             mirror: None,
@@ -495,6 +509,7 @@ fn first_configuration(
     layout: Layout,
     retaining: &Retaining,
     members: &Members,
+    needs_admin: bool,
 ) -> Configuration {
     let configuration = configuration_of(
         scenario.model,
@@ -517,7 +532,7 @@ fn first_configuration(
     });
     let clients = ClientDirectory::new(entries.chain(hostile).chain(members.first_client()));
     let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
-    let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || retaining.needs_admin();
+    let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || needs_admin;
     let admins = has_admin.then(|| Admins {
         identities: vec![client_identity(0).public()],
         needed: 1,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use twostep_engine::__private::records::Details;
 use twostep_engine::message::part::{AppendFate, AppendReply};
 
 use super::history::{HistoryChecker, Name};
@@ -15,7 +16,8 @@ pub(crate) fn judge<'a>(
 ) -> Result<Reached, Finding> {
     let (mut reached, mut answers) = (Reached::default(), BTreeMap::new());
     for (name, reply) in replies {
-        let (reply, had_effect) = (AppendReply::parse(reply), history.had_effect(*name));
+        let reply = Details::parse_answer(reply).map(|(reply, _)| reply);
+        let had_effect = history.had_effect(*name);
         let is_right = |reply: &AppendReply<'a>| {
             let place = (reply.decree, reply.index);
             let is_first_answer = |answer| *answers.entry(place).or_insert(answer) == answer;

@@ -9,6 +9,7 @@ use twostep_engine::client::call_history::End;
 use twostep_engine::types::Time;
 
 use super::producing::bulk::Bulk;
+use super::record_user::Encoding;
 use super::recording::{Appended, Intent};
 use super::{Call, SimClient, new_core};
 use crate::scenario::ClientLoad;
@@ -172,10 +173,10 @@ impl SimClient {
                     key: *key,
                     operation: operation.clone(),
                 };
-                let operation = append.to_bytes();
+                let operation = append.to_bytes(Encoding::Bare);
                 let called = self.core.send_part(handle, &operation, self.token, now);
                 self.on_called(Call {
-                    intent: Intent::Append(append),
+                    intent: Intent::Append(append, Encoding::Bare),
                     is_store: true,
                     counter: None,
                     called: now,

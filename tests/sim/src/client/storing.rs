@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::records::{Details, Flaw};
 use twostep_engine::client::{ClientCore, SessionHandle, call_history};
-use twostep_engine::message::part::{AppendFate, AppendReply, PART_HEADER_BYTES, Part};
+use twostep_engine::message::part::{AppendFate, PART_HEADER_BYTES, Part};
 use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply};
 use twostep_engine::types::{Seq, SessionId, Time};
 
+use super::record_user::{Encoding, RecordUser};
 use super::recording::{Appended, Intent};
 use super::{Call, SimClient};
 use crate::random::Random;
@@ -21,10 +23,13 @@ const IN_PARTS_MAX: usize = 12;
 const LEASES_MAX: usize = 3;
 /// Of the seeds that use the store.
 const BATCHES_PER_MILLE: u64 = 400;
+/// The most bytes that a defect adds to a batch.
+const SPOILING_BYTES: usize = 400;
 
 #[derive(Debug)]
 pub struct StoreUser {
     random: Random,
+    pub(super) records: RecordUser,
     /// What the bytes of its operations and questions mean.
     pub meanings: BTreeMap<Vec<u8>, StoreCall>,
     /// The calls and reads that have ended.
@@ -56,6 +61,7 @@ impl StoreUser {
         let has_batches = Random::fork(seed, "batches").chance(BATCHES_PER_MILLE);
         StoreUser {
             random: Random::fork(seed, &format!("store of client {place}")),
+            records: RecordUser::of_old_release(),
             batches: has_batches.then(Vec::new),
             meanings: BTreeMap::new(),
             history: Vec::new(),
@@ -65,6 +71,20 @@ impl StoreUser {
             leases: Vec::new(),
             in_parts: 0,
             has_flooded: false,
+        }
+    }
+
+    pub(super) fn send_records(&mut self, records: RecordUser) {
+        self.records = records;
+        self.batches.get_or_insert_default();
+    }
+
+    /// A repeat may have another encoding than the first try.
+    fn draw_encoding(&mut self, append: &Appended) -> Encoding {
+        let may_spoil = matches!(append, Appended::Batch { key: None, .. });
+        match self.records.draw_defect(if may_spoil { 400 } else { 0 }) {
+            Some(defect) => Encoding::Spoiled(defect),
+            None => self.records.draw_encoding(),
         }
     }
 
@@ -98,7 +118,12 @@ impl StoreUser {
 
     /// A batch that begins with this operation, or an earlier one again. Its key may be that of a single append.
     fn draw_batch(&mut self, first: &[u8], ttl_ms_max: u32, bytes_max: usize) -> Option<Appended> {
-        let fits = |batch: &Appended| batch.to_bytes().len() <= bytes_max;
+        let (longest, bytes_max) = if self.records.is_active() {
+            (Encoding::Annexed, bytes_max - SPOILING_BYTES)
+        } else {
+            (Encoding::Bare, bytes_max)
+        };
+        let fits = |batch: &Appended| batch.to_bytes(longest).len() <= bytes_max;
         let sent = self.batches.as_ref().filter(|_| self.random.chance(200))?;
         let old = self.random.count(0, 2 * sent.len());
         if let Some(again) = sent.get(old).filter(|again| fits(again)) {
@@ -113,7 +138,8 @@ impl StoreUser {
             .random
             .chance(800)
             .then(|| u128::from(self.random.below(100)).to_le_bytes());
-        let call = Some(Appended::Batch { key, operations }).filter(fits)?;
+        let records = self.records.draw_batch(&operations);
+        let call = Some(Appended::Batch { key, records }).filter(fits)?;
         self.batches.as_mut()?.push(call.clone());
         Some(call)
     }
@@ -121,9 +147,9 @@ impl StoreUser {
     /// Keeps of the reply what the state machine has answered.
     pub(super) fn record_append(&mut self, append: Appended, mut call: call_history::Call) {
         if let call_history::End::Committed { reply, .. } = &mut call.end {
-            if let Some(whole) = reply.take() {
-                let own =
-                    AppendReply::parse(&whole).filter(|told| told.fate == AppendFate::Appended);
+            if let Some(whole) = reply.take().filter(|it| Flaw::in_answer(it).is_none()) {
+                let told = Details::parse_answer(&whole).map(|(told, _)| told);
+                let own = told.filter(|told| told.fate == AppendFate::Appended);
                 *reply = own.and_then(|told| told.reply).map(<[u8]>::to_vec);
                 self.appended.push(((call.session, call.seq), whole));
             }
@@ -240,7 +266,8 @@ impl SimClient {
         let (operation, intent) = if let Some(operation) = whole {
             (operation.clone(), Intent::Operation(operation))
         } else if let Some(append) = append {
-            (append.to_bytes(), Intent::Append(append))
+            let encoding = user.draw_encoding(&append);
+            (append.to_bytes(encoding), Intent::Append(append, encoding))
         } else {
             let part = parts.unsent.pop_front().expect("a part waits");
             parts.sent = Some(self.token);

@@ -20,6 +20,11 @@ pub struct History {
     pub key_lifetime: KeyLifetime,
     /// The decrees up to this one have a protocol version before 4.
     pub last_decree_before_version_4: u64,
+    /// The first decree of protocol version 5 in cluster 0.
+    pub first_decree_with_offsets: Option<u64>,
+    /// Then only streams have offsets, and answers have none.
+    pub has_external_state: bool,
+    pub lookups: Vec<Lookup>,
     /// Restore `k` made cluster `k + 1` from a backup of cluster `k`.
     pub restores: Vec<Restore>,
     /// Clients that also make calls without keys that the history lacks. Streams must agree on
@@ -50,6 +55,8 @@ pub struct Call {
     pub key: Option<Vec<u8>>,
     pub sequenced: Option<Sequenced>,
     pub operations: Vec<Vec<u8>>,
+    /// Those of each operation. Empty if all are plain.
+    pub attributes: Vec<Attributes>,
     pub packing: Packing,
     pub began: Moment,
     /// When it returned, or its process died. None while it is open.
@@ -66,6 +73,8 @@ pub struct Sequenced {
     pub generation: String,
     /// The sequence of its first operation.
     pub sequence: u64,
+    /// Empty without one.
+    pub mark: Vec<u8>,
     /// None if the answer gave no reason, or did not tell a repeat from a new append.
     pub verdict: Option<Verdict>,
     /// The `next` in the answer.
@@ -97,6 +106,8 @@ pub struct NameCall {
     /// When it returned, or the process that talks to the nodes died. None while it is open.
     pub ended: Option<Moment>,
     pub answer: NameAnswer,
+    /// The mark that an open has returned. None before protocol version 5.
+    pub mark: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,6 +154,39 @@ pub struct Receipt {
     /// The index of the first one. The answer to a plain call in Rust names only the decree.
     pub index: Option<u32>,
     pub count: usize,
+    /// That of the first one.
+    pub offset: Offset,
+}
+
+/// What a user was told about the offset of an operation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Offset {
+    /// The user has not asked.
+    #[default]
+    Untold,
+    /// The operation has none.
+    Absent,
+    At(u64),
+}
+
+/// What a record has beside its operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    pub key: Option<Vec<u8>>,
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
+    pub is_null: bool,
+}
+
+/// The answer to the question which offset follows a cursor. In a restored cluster, the cursor must
+/// be the end of the backup, or precede an operation of the backup, or be a later one.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// Names the lookup in a verdict.
+    pub name: String,
+    /// How many restores preceded the cluster that answered.
+    pub cluster: usize,
+    pub cursor: Place,
+    pub offset: u64,
 }
 
 /// What a consumer got without a jump. It may span connections that resume at the last cursor.
@@ -169,6 +213,8 @@ pub struct Entry {
     /// measures the age of a key.
     pub time_ns: Option<u64>,
     pub operation: Vec<u8>,
+    pub attributes: Attributes,
+    pub offset: Offset,
     /// When the consumer got it, or any later moment.
     pub seen: Moment,
 }
@@ -227,6 +273,12 @@ impl NameCall {
     }
 }
 
+impl From<Option<u64>> for Offset {
+    fn from(told: Option<u64>) -> Offset {
+        told.map_or(Offset::Absent, Offset::At)
+    }
+}
+
 impl Moment {
     pub(super) const NEVER: Moment = Moment(u64::MAX);
 }
@@ -239,6 +291,15 @@ impl Place {
     pub fn end_of(decree: u64) -> Place {
         let index = u32::MAX;
         Place { decree, index }
+    }
+
+    /// The cursor after which a stream begins at this place.
+    #[must_use]
+    pub fn previous(self) -> Place {
+        match self.index.checked_sub(1) {
+            Some(index) => Place { index, ..self },
+            None => Place::end_of(self.decree.saturating_sub(1)),
+        }
     }
 
     /// Where a stream begins that resumes at the cursor of this place.

@@ -19,6 +19,7 @@ mod keys;
 mod order;
 mod origins;
 mod producers;
+mod records;
 mod sequence;
 #[cfg(test)]
 mod tests;
@@ -27,8 +28,8 @@ use std::fmt;
 
 pub use self::answer::{Answer, Scope};
 pub use self::history::{
-    Call, Entry, History, KeyLifetime, Moment, NameAnswer, NameCall, NameRequest, Packing, Place,
-    Receipt, Restore, Sequenced, Stream, Verdict,
+    Attributes, Call, Entry, History, KeyLifetime, Lookup, Moment, NameAnswer, NameCall,
+    NameRequest, Offset, Packing, Place, Receipt, Restore, Sequenced, Stream, Verdict,
 };
 use self::order::Order;
 
@@ -58,6 +59,10 @@ pub enum Guarantee {
     TrueVerdict,
     /// An operation stays for its retention, and for its named consumers. Only admins shorten that.
     Kept,
+    /// Offsets count the operations without a gap. After a restore, none names another operation.
+    Offsets,
+    /// Followers get the keys, headers and null values that were sent.
+    Attributes,
 }
 
 /// A guarantee that a history breaks.
@@ -82,7 +87,7 @@ pub struct Tally {
 
 type Rule = fn(&Order<'_>) -> Result<(), Breach>;
 
-const RULES: [Rule; 9] = [
+const RULES: [Rule; 11] = [
     acknowledged::are_in_the_order,
     acknowledged::are_in_current_streams,
     origins::calls_append_once,
@@ -92,6 +97,8 @@ const RULES: [Rule; 9] = [
     keys::append_once,
     keys::were_taken,
     producers::leave_prefixes,
+    records::offsets_are_dense,
+    records::attributes_are_as_sent,
 ];
 
 /// Returns the first breach that it finds.
@@ -123,6 +130,12 @@ pub fn judge(history: &History) -> Result<Tally, Breach> {
         }
     }
     Ok(tally)
+}
+
+/// Judges only the streams and the offsets, for a history without its calls.
+pub(crate) fn judge_offsets(history: &History) -> Result<(), Breach> {
+    (0..=history.restores.len())
+        .try_for_each(|cluster| records::offsets_are_dense(&Order::of_streams(history, cluster)?))
 }
 
 impl Guarantee {

@@ -107,6 +107,7 @@ pub(super) fn draw(seed: u64) -> (Scenario, Resources, Day) {
     let mut waste = Random::fork(seed, "allowances of the day");
     let resources = Resources {
         members: None,
+        records: None,
         allowances: waste.chance(700).then(|| day.draw_allowances(&mut waste)),
         has_quotas: false,
         disk_bytes: Some(if is_crowded {

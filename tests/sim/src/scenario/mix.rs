@@ -5,7 +5,7 @@ use twostep_engine::quorum::FaultModel;
 
 use super::layout::{Layout, ScenarioInLayout};
 use super::rare_lies::SHARD_LIAR;
-use super::resources::Resources;
+use super::resources::{RecordsPlan, Resources};
 use super::{EpochChanges, Fault, FaultKind, Faults, Scenario, SimOptions};
 use crate::random::Random;
 use crate::topology::Topology;
@@ -30,7 +30,11 @@ impl Mix {
     }
 
     pub(crate) fn draw(&self, seed: u64) -> ScenarioInLayout {
-        self.draw_without_members(seed).draw_members(seed)
+        let mut drawn = self.draw_without_members(seed).draw_members(seed);
+        if drawn.day.is_none() {
+            drawn.resources.records = RecordsPlan::draw(&drawn.scenario, seed);
+        }
+        drawn
     }
 
     pub(crate) fn draw_without_members(&self, seed: u64) -> ScenarioInLayout {

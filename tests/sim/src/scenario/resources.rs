@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use twostep_engine::__private::Rule;
 use twostep_engine::__private::order::Allowances;
 
 use super::Scenario;
@@ -14,6 +15,7 @@ const COSTLY_SIGNATURES_PER_MILLE: u64 = 150;
 /// They only matter in the seeds that agree on a retention.
 const SMALL_ALLOWANCES_PER_MILLE: u64 = 600;
 const QUOTAS_PER_MILLE: u64 = 500;
+const RECORDS_PER_MILLE: u64 = 750;
 
 /// By default, disks are ample, signatures are free, the gate has its real allowances, and nobody has a quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,16 @@ pub struct Resources {
     /// Whether the admin of a mixed world gives a client small quotas.
     pub has_quotas: bool,
     pub members: Option<MembersPlan>,
+    pub records: Option<RecordsPlan>,
+}
+
+/// Most clients send records as soon as the cluster has protocol version 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordsPlan {
+    pub is_founded_with_compression: bool,
+    /// Whether an admin changes the compression and the size limit.
+    pub has_admin: bool,
+    pub has_long_records: bool,
 }
 
 /// The admins name members as soon as the cluster has protocol version 5.
@@ -68,6 +80,7 @@ impl Resources {
                 .then(|| small_allowances(scenario.tuning.t0, &mut waste)),
             has_quotas: Random::fork(seed, "mix quotas").chance(QUOTAS_PER_MILLE),
             members: None,
+            records: None,
             disk_bytes: disks
                 .chance(SMALL_DISKS_PER_MILLE)
                 .then(|| disks.between(128, 512) << 20),
@@ -75,6 +88,23 @@ impl Resources {
                 .chance(COSTLY_SIGNATURES_PER_MILLE)
                 .then(|| SignatureCosts::with_check_of(check_ns)),
         }
+    }
+}
+
+impl RecordsPlan {
+    /// The limit that admins set. Only records and operations in parts can exceed it.
+    pub const OPERATION_BYTES_MAX: usize = 2100;
+
+    pub(super) fn draw(scenario: &Scenario, seed: u64) -> Option<RecordsPlan> {
+        let random = &mut Random::fork(seed, "mix records");
+        random.chance(RECORDS_PER_MILLE).then(|| RecordsPlan {
+            is_founded_with_compression: random.chance(500)
+                && Rule::Records.holds_in(scenario.version),
+            // The worlds with a single client need it to make one call at a time.
+            has_admin: scenario.clients.count > 1,
+            // The bound on service over narrow links assumes calls of at most 2 KiB.
+            has_long_records: scenario.links.rate.is_none(),
+        })
     }
 }
 

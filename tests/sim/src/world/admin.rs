@@ -191,6 +191,7 @@ impl World<'_> {
         endings.finish(decree, cluster);
         self.cut_late_learner_off();
         if self.order_random.is_some() {
+            self.judge_record_settings(&execution)?;
             self.record_for_retention(&execution)?;
             self.draw_retention_calls();
         }
@@ -218,6 +219,7 @@ impl World<'_> {
         }
         self.revoke_if_due();
         self.draw_for_members();
+        self.draw_record_settings();
         Ok(())
     }
 

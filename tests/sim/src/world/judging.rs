@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twostep_engine::__private::host::NodeExecutor;
 use twostep_engine::__private::quotas;
+use twostep_engine::__private::records::{Unpacked, first_offset};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::notes::ExecutedDecree;
@@ -19,7 +20,11 @@ use super::World;
 use super::external::Application;
 use crate::checkers::history::Execution;
 use crate::checkers::{Property, Violation};
-use crate::judge::{Entry, Guarantee, History, KeyLifetime, Moment, Place, Stream, Tally, judge};
+use crate::client::record_user::attributes_of;
+use crate::judge::{
+    Attributes, Breach, Entry, Guarantee, History, KeyLifetime, Moment, Offset, Place, Stream,
+    Tally, judge,
+};
 use crate::requests::{client_name, requests_of};
 
 const WITNESS: &str = "the witness";
@@ -33,6 +38,7 @@ pub(super) struct Judging {
     /// None before the first decree.
     witness: Option<NodeExecutor>,
     last_decree_before_version_4: u64,
+    first_decree_with_offsets: Option<u64>,
     /// A reader begins another stream whenever it jumps.
     streams: BTreeMap<&'static str, Vec<Stream>>,
     /// The result of the last judgement.
@@ -52,6 +58,22 @@ impl Judging {
         witness.enter(epoch, None);
     }
 
+    /// The places of all operations so far.
+    pub fn witnessed_places(&self) -> impl Iterator<Item = Place> {
+        self.witnessed().iter().map(|entry| entry.place)
+    }
+
+    pub fn witnessed_attributes(&self, decree: u64, index: u32) -> Option<&Attributes> {
+        let entries = self.witnessed();
+        let at = entries.binary_search_by_key(&Place { decree, index }, |entry| entry.place);
+        Some(&entries[at.ok()?].attributes)
+    }
+
+    fn witnessed(&self) -> &[Entry] {
+        let stream = self.streams.get(WITNESS).and_then(|all| all.last());
+        stream.map_or(&[], |stream| &stream.entries)
+    }
+
     pub fn is_quota_full(&self, client: ClientId) -> bool {
         let witness = self.witness.as_ref();
         witness.is_some_and(|witness| quotas::is_full(witness, client))
@@ -65,8 +87,13 @@ impl World<'_> {
             streams: self.judging.streams.values().flatten().cloned().collect(),
             key_lifetime: self.judging.key_lifetime,
             last_decree_before_version_4: self.judging.last_decree_before_version_4,
+            first_decree_with_offsets: self.judging.first_decree_with_offsets,
+            has_external_state: self.is_external,
+            lookups: self.records.lookups.clone(),
             ..History::default()
         };
+        self.judge_restored_offsets(&history)
+            .map_err(|breach| self.violation_of(&breach))?;
         // Tentative replies can prove a decree to a client before any learner delivers it.
         let is_current = self.answered <= self.decrees();
         for stream in history.streams.iter_mut().filter(|one| one.name == WITNESS) {
@@ -80,20 +107,7 @@ impl World<'_> {
             }
         }
         self.add_producers_to(&mut history);
-        self.judging.tally = judge(&history).map_err(|breach| {
-            let property = match breach.guarantee {
-                Guarantee::OneOrder | Guarantee::WholeBatches | Guarantee::Prefix => {
-                    Property::Order
-                }
-                Guarantee::Kept => Property::Durability,
-                Guarantee::NoInvention => Property::Validity,
-                Guarantee::RealTime | Guarantee::Acknowledged | Guarantee::TrueVerdict => {
-                    Property::Linearizability
-                }
-                Guarantee::Never | Guarantee::Once | Guarantee::Fenced => Property::ExactlyOnce,
-            };
-            self.violation((property, breach.to_string()))
-        })?;
+        self.judging.tally = judge(&history).map_err(|breach| self.violation_of(&breach))?;
         let mut witnessed = history.streams.iter().filter(|one| one.name == WITNESS);
         witnessed
             .try_for_each(|stream| self.check_producer_replies(&stream.entries))
@@ -118,6 +132,11 @@ impl World<'_> {
         }
         if self.configuration.version() < 4 {
             self.judging.last_decree_before_version_4 = decree.0;
+        }
+        if self.configuration.version() >= 5 {
+            self.judging
+                .first_decree_with_offsets
+                .get_or_insert(decree.0);
         }
         witness.keep_stream(batch.body().len() + NOTE_BYTES);
         let sessions_before = witness.sessions().len();
@@ -150,8 +169,9 @@ impl World<'_> {
             .since(decree.0)
             .and_then(|mut all| all.next().cloned());
         let executed = executed.expect("the witness keeps its newest decree");
+        let first_offset = first_offset(&witness.stream().lock(), decree.0);
         self.judging.witness = Some(witness);
-        self.record_read(WITNESS, decree, &executed);
+        self.record_decree(WITNESS, decree, &executed, first_offset.into());
         Execution {
             opened,
             openers: self.openers_in(&executed),
@@ -169,6 +189,17 @@ impl World<'_> {
         wanted: Decree,
         got: &ExecutedDecree,
     ) {
+        self.record_decree(reader, wanted, got, Offset::Untold);
+    }
+
+    /// `first` is what the reader knows of the offset of the decree's first operation.
+    fn record_decree(
+        &mut self,
+        reader: &'static str,
+        wanted: Decree,
+        got: &ExecutedDecree,
+        first: Offset,
+    ) {
         let (from, decree) = (Some(Place::start_of(wanted.0)), got.note.decree);
         let streams = self.judging.streams.entry(reader).or_default();
         let continued = streams.pop_if(|last| last.through.map(Place::next) == from);
@@ -177,8 +208,29 @@ impl World<'_> {
             from,
             ..Stream::default()
         });
+        let mut unpacked = Unpacked::whole(got.clone()).expect("learners have checked its batches");
+        if let Offset::At(offset) = first {
+            unpacked.first_offset = Some(offset);
+        }
+        let mut entries = unpacked.entries();
         for one in requests_of(got) {
-            stream.entries.extend(one.label().map(|operation| Entry {
+            let Some(operation) = one.label() else {
+                continue;
+            };
+            let entry = entries.next().filter(|entry| {
+                (entry.index, entry.client) == (one.index, one.client)
+                    && Some(entry.operation) == one.streamed.as_deref()
+            });
+            let entry = entry.expect("followers get what state machines get");
+            let attributes = attributes_of(&entry.attributes.to_record(entry.operation));
+            if reader != WITNESS {
+                let has_more = attributes != Attributes::default();
+                self.reached
+                    .note_times("record at a follower", has_more.into());
+                self.reached
+                    .note_times("null value at a follower", attributes.is_null.into());
+            }
+            stream.entries.push(Entry {
                 place: Place {
                     decree,
                     index: one.index,
@@ -186,11 +238,30 @@ impl World<'_> {
                 client: client_name(one.client),
                 time_ns: Some(got.note.time),
                 operation,
+                attributes,
+                offset: entry.offset.map_or(first, Offset::At),
                 seen: Moment(self.now.0),
-            }));
+            });
         }
+        assert!(entries.next().is_none(), "followers get nothing else");
         stream.through = Some(Place::end_of(decree));
         streams.push(stream);
+    }
+
+    fn violation_of(&self, breach: &Breach) -> Violation {
+        let property = match breach.guarantee {
+            Guarantee::OneOrder
+            | Guarantee::WholeBatches
+            | Guarantee::Prefix
+            | Guarantee::Offsets => Property::Order,
+            Guarantee::Kept => Property::Durability,
+            Guarantee::NoInvention | Guarantee::Attributes => Property::Validity,
+            Guarantee::RealTime | Guarantee::Acknowledged | Guarantee::TrueVerdict => {
+                Property::Linearizability
+            }
+            Guarantee::Never | Guarantee::Once | Guarantee::Fenced => Property::ExactlyOnce,
+        };
+        self.violation((property, breach.to_string()))
     }
 
     /// The witness needs no state. Only an external one changes which sessions learners drop.

@@ -139,6 +139,7 @@ impl World<'_> {
             began: Moment(self.now.0),
             ended: Some(Moment(self.now.0)),
             answer: shown(&states, name),
+            mark: None,
         }))
     }
 

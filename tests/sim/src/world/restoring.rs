@@ -17,17 +17,23 @@ use twostep_engine::types::{Digest, NodeId};
 
 use super::World;
 use super::producers::RestoredNames;
+use super::records::Survey;
 use crate::checkers::{Finding, Property, found};
 use crate::computer::{Computer, LOOP};
 use crate::disk::DiskFate;
 use crate::judge::{NameAnswer, NameCall};
 use crate::topology::node_identity;
 
+/// The time between two restores of one backup.
+const SECOND_RESTORE_AFTER: Duration = Duration::from_millis(20);
+
 /// What a learner of the new cluster begins with.
 struct FirstState {
     digest: Digest,
     holdings: Holdings,
     names: Vec<NameCall>,
+    /// Only in a world with records.
+    survey: Option<Survey>,
 }
 
 impl World<'_> {
@@ -70,7 +76,8 @@ impl World<'_> {
         backup.write(&copy)?;
         self.crash_and_restart(node, DiskFate::TailLost, Some(after));
         let backup = Backup::open(&copy)?;
-        let heritage = Heritage::of(&backup, backup.cluster().configuration.version());
+        let mut heritage = Heritage::of(&backup, backup.cluster().configuration.version());
+        heritage.founding.restored_at = Some(self.restore_time(node));
         let is_same = backup.snapshot() == snapshot;
         let saved = verify_backup(backup)?.1.ok_or("it has no order")?;
         let lacks = |decree: &u64| {
@@ -90,30 +97,23 @@ impl World<'_> {
         // The world sees no state of a decree that all learners first executed during a start.
         // Then both starts must at least agree.
         let mut expected = self.backed_up.get(&snapshot.decree).copied();
-        let first = &self.epochs.first;
-        let cluster = heritage.given_to(ClusterFile {
-            backup: Some(snapshot.root),
-            ..first.clone()
-        });
-        let learner = cluster
-            .configuration
-            .learners()
-            .iter()
-            .next()
-            .expect("there are learners");
-        host::found(
-            folder,
-            (&cluster, &[]),
-            learner,
-            Some(&NodeOptions::default()),
-        )?;
+        let cluster = self.found_from_backup(folder, &heritage, snapshot.root)?;
+        let again = &folder.with_extension("again");
+        if self.surveys(&cluster) {
+            // A first start takes the files of the order out of its backup.
+            DiskFolder::create(again)?;
+            Backup::open(&copy)?.write(&again.join(BACKUP_FOLDER))?;
+        }
+        let mut first_survey = None;
         // Its second start has no snapshot of its own either.
         for _ in 0..2 {
             let FirstState {
                 digest,
                 holdings,
                 names,
+                survey,
             } = self.first_state(node, folder, &cluster)?;
+            first_survey = survey;
             self.nodes[node].computer.disk.crash(DiskFate::TailLost);
             if !names.is_empty() {
                 let is_held = names.iter().any(|read| read.answer != NameAnswer::Absent);
@@ -140,7 +140,35 @@ impl World<'_> {
             }
         }
         self.reached.note("backup restored");
+        if let Some(first) = first_survey {
+            heritage.founding.restored_at = Some(self.restore_time(node) + SECOND_RESTORE_AFTER);
+            let cluster = self.found_from_backup(again, &heritage, snapshot.root)?;
+            let second = self.first_state(node, again, &cluster)?.survey;
+            self.nodes[node].computer.disk.crash(DiskFate::TailLost);
+            self.add_restores(&[first, second.expect("both clusters have one version")]);
+        }
         Ok(())
+    }
+
+    fn surveys(&self, restored: &ClusterFile) -> bool {
+        self.resources.records.is_some() && Rule::Records.holds_in(restored.configuration.version())
+    }
+
+    /// Makes the folder of the first learner of a new cluster.
+    fn found_from_backup(
+        &self,
+        folder: &Path,
+        heritage: &Heritage,
+        root: Digest,
+    ) -> Result<ClusterFile, NodeError> {
+        let cluster = heritage.given_to(ClusterFile {
+            backup: Some(root),
+            ..self.epochs.first.clone()
+        });
+        let learner = cluster.configuration.learners().iter().next();
+        let (learner, options) = (learner.expect("there are learners"), NodeOptions::default());
+        host::found(folder, (&cluster, &[]), learner, Some(&options))?;
+        Ok(cluster)
     }
 
     /// Starts a learner of the new cluster on the machine of `node`, which is down.
@@ -149,7 +177,7 @@ impl World<'_> {
         node: NodeId,
         folder: &Path,
         cluster: &ClusterFile,
-    ) -> Result<FirstState, NodeError> {
+    ) -> Result<FirstState, Box<dyn Error>> {
         let computer = &self.nodes[node].computer;
         let host = start_learner(computer, folder, cluster, self.key_limits)?;
         let digest = host.with_executor(|executor| executor.machine().digest());
@@ -159,11 +187,13 @@ impl World<'_> {
         } else {
             Vec::new()
         };
+        let survey = self.surveys(cluster).then(|| self.survey(&host, computer));
         computer.kill(host);
         Ok(FirstState {
             digest,
             holdings,
             names,
+            survey: survey.transpose()?,
         })
     }
 }

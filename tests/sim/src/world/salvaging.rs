@@ -176,7 +176,7 @@ impl World<'_> {
         let Some(salvage) = self.settle(&backups, survivors)? else {
             return Ok(());
         };
-        let cluster = self.found_restored(&salvage)?;
+        let cluster = self.found_restored(&salvage, survivors)?;
         let mut states = Vec::new();
         // The second start executes the tail again, and finds its order in place.
         for _ in 0..2 {
@@ -184,7 +184,7 @@ impl World<'_> {
             states.push(host.with_executor(|it| (it.results(), it.state_digest())));
             let judged = match states.len() {
                 1 => Ok(()),
-                _ => self.judge_salvage(&host, &cluster, &salvage, survivors),
+                _ => self.judge_salvage((&host, &site), &cluster, &salvage, survivors),
             };
             site.kill(host);
             site.disk.crash(DiskFate::TailLost);
@@ -263,7 +263,7 @@ impl World<'_> {
     }
 
     /// Makes the folder of one learner. The file of its cluster lists no client.
-    fn found_restored(&self, salvage: &Salvage) -> Outcome<ClusterFile> {
+    fn found_restored(&self, salvage: &Salvage, survivors: &[NodeId]) -> Outcome<ClusterFile> {
         let (first, folder) = (&self.epochs.first, Path::new(RESTORED));
         let configuration = (*first.configuration).clone();
         let configuration =
@@ -273,7 +273,8 @@ impl World<'_> {
             .iter()
             .next()
             .expect("there are learners");
-        let heritage = salvage.heritage(PROTOCOL_VERSION);
+        let mut heritage = salvage.heritage(PROTOCOL_VERSION);
+        heritage.founding.restored_at = survivors.iter().map(|it| self.restore_time(*it)).max();
         let cluster = heritage.given_to(ClusterFile {
             backup: Some(salvage.root(OldClients::Kept)),
             configuration: Arc::new(configuration),
@@ -319,7 +320,7 @@ impl World<'_> {
 
     fn judge_salvage(
         &mut self,
-        host: &Host,
+        (host, site): (&Host, &Computer),
         cluster: &ClusterFile,
         salvage: &Salvage,
         survivors: &[NodeId],
@@ -371,6 +372,10 @@ impl World<'_> {
                 .map_err(|(_, what)| what)?;
         }
         self.check_places(&order)?;
+        if self.resources.records.is_some() {
+            let survey = self.survey(host, site)?;
+            self.add_restores(&[survey]);
+        }
         let continued = host.with_executor(|it| {
             producer::continue_all(it, &cluster.configuration, &order, &self.members.keyring)
         })?;

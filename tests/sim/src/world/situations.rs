@@ -42,6 +42,8 @@ impl World<'_> {
             reached.note_times("f above 1", u64::from(cluster.f() > 1));
         }
         self.note_versions(&mut reached);
+        let has_switched = self.scenario.version < 5 && reached.times("offset looked up") > 0;
+        reached.note_times("offsets after a switch", has_switched.into());
         self.note_separate_learners(&mut reached);
         let births = self.epochs.clusters.len() as u64 - 1;
         reached.note_times("epoch began", births);

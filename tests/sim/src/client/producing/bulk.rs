@@ -90,7 +90,12 @@ impl Bulk {
             Outcome::Failed(failure) => pipeline.on_done(token, *failure),
             Outcome::Read(_) => unreachable!("a pipeline reads nothing"),
         }
-        while let Some(Settled { count, fate, .. }) = pipeline.take_settled() {
+        while let Some(Settled {
+            count,
+            fate,
+            offset,
+        }) = pipeline.take_settled()
+        {
             let Fate::Appended(first) = fate else {
                 self.failure.get_or_insert(fate);
                 continue;
@@ -100,6 +105,7 @@ impl Bulk {
                 decree: first.decree,
                 index: Some(first.index),
                 count,
+                offset: offset.into(),
             });
             self.unsettled -= count;
             if self.unsettled == 0 {

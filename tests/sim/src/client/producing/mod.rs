@@ -68,7 +68,8 @@ impl Producing {
     /// Begins the work that is due.
     pub fn draw_work(&mut self, now: Time) {
         if self.streamer.is_none() {
-            self.streamer = self.user.opened_stream.take().map(Streamer::new);
+            let (opened, user) = (self.user.opened_stream.take(), &self.records.user);
+            self.streamer = opened.map(|holding| Streamer::new(holding, user));
         }
         if let Some(streamer) = self
             .streamer
@@ -107,7 +108,7 @@ impl Producing {
             self.user.lacks_stream = self.user.opened_stream.is_none();
         }
         if let Some(streamer) = &mut self.streamer {
-            streamer.pipeline.turn(core, now);
+            streamer.turn(core, &mut self.records, now);
         }
     }
 

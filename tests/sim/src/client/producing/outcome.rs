@@ -1,5 +1,6 @@
 //! What a client's core reports to its producers.
 
+use serde::de::DeserializeOwned;
 use twostep_engine::__private::producers::ProducerAnswer;
 use twostep_engine::client::{CallOutcome, OpenError, SessionHandle};
 use twostep_engine::types::{Decree, SessionId};
@@ -38,6 +39,14 @@ impl Outcome {
             return None;
         };
         Some(ProducerAnswer::parse(reply.as_ref()?).expect("correct learners answer producers"))
+    }
+
+    /// What the answer says from protocol version 5 on.
+    pub fn more<T: DeserializeOwned>(&self) -> Option<T> {
+        let Outcome::Committed { reply, .. } = self else {
+            return None;
+        };
+        ProducerAnswer::more_in(reply.as_ref()?)
     }
 
     pub fn is_never(&self) -> bool {

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use twostep_engine::__private::producers::{
     Form, Generation, NamedAppend, Place, ProducerAnswer, ProducerState, Refusal,
 };
+use twostep_engine::__private::records::Opening;
+use twostep_engine::Record;
 use twostep_engine::store::key_value::Operation;
 use twostep_engine::types::{ClientId, Decree, Time};
 
 use super::outcome::Outcome;
 use crate::client::ClientAction;
+use crate::client::record_user::{RecordUser, attributes_of, on_flaw};
 use crate::judge::{
-    self, Answer, Call, Moment, NameAnswer, NameCall, NameRequest, Packing, Receipt, Scope,
+    self, Answer, Call, Moment, NameAnswer, NameCall, NameRequest, Offset, Packing, Receipt, Scope,
     Sequenced, Verdict,
 };
 use crate::reached::Reached;
@@ -26,6 +29,7 @@ pub(crate) const NAMES: [&str; 2] = [STREAM, LEDGER];
 pub(crate) struct Records {
     client: String,
     place: usize,
+    pub user: RecordUser,
     pub appends: Vec<Call>,
     pub name_calls: Vec<NameCall>,
     /// The number with which the store has answered each single append to `ledger`, or its repeat.
@@ -78,6 +82,7 @@ impl Records {
         Records {
             client: client_name(client),
             place,
+            user: RecordUser::of_old_release(),
             appends: Vec::new(),
             name_calls: Vec::new(),
             replies: BTreeMap::new(),
@@ -124,6 +129,30 @@ impl Records {
         self.appends.len() - 1
     }
 
+    /// The same for records with a mark.
+    pub(super) fn begin_records(
+        &mut self,
+        head: NamedAppend<'_>,
+        (records, mark): (&[Record], &[u8]),
+        now: Time,
+    ) -> usize {
+        let operations = records.iter().map(|one| one.operation().to_vec());
+        let index = self.begin_append(head, operations.collect(), now);
+        let call = &mut self.appends[index];
+        call.attributes = records.iter().map(attributes_of).collect();
+        call.sequenced.as_mut().expect("it has a name").mark = mark.to_vec();
+        index
+    }
+
+    /// The call is malformed, so it must append nothing.
+    pub(super) fn on_spoiled(&mut self, index: usize) {
+        self.appends[index].answer = Answer::Never(Scope::Request);
+    }
+
+    fn is_spoiled(&self, index: usize) -> bool {
+        !matches!(self.appends[index].answer, Answer::Unknown)
+    }
+
     pub(super) fn begin_name_call(
         &mut self,
         request: NameRequest,
@@ -160,17 +189,20 @@ impl Records {
         }
     }
 
-    pub(super) fn on_appended(&mut self, index: usize, first: Place) {
+    pub(super) fn on_appended(&mut self, index: usize, first: Place, offset: Offset) {
+        assert!(!self.is_spoiled(index), "a malformed append has run");
         let call = &mut self.appends[index];
         call.answer = Answer::Appended;
         call.receipts.push(Receipt {
             decree: first.decree,
             index: Some(first.index),
             count: call.operations.len(),
+            offset,
         });
     }
 
     pub(super) fn on_refused(&mut self, index: usize, refusal: Refusal) {
+        let is_spoiled = self.is_spoiled(index);
         self.appends[index].answer = Answer::Never(Scope::Request);
         match refusal {
             Refusal::Fenced => self.set_verdict(index, Verdict::Fenced, None),
@@ -179,6 +211,7 @@ impl Records {
             Refusal::Reused { next } => self.set_verdict(index, Verdict::Reused, Some(next)),
             Refusal::Forbidden => self.reached.note(FORBIDDEN),
             Refusal::Quota => self.reached.note("named append ended at the quota"),
+            Refusal::Flawed(flaw) => on_flaw(flaw, is_spoiled, &mut self.reached),
             _ => panic!("{} got {refusal:?}", self.appends[index].name),
         }
     }
@@ -205,7 +238,11 @@ impl Records {
                 is_repeat,
                 reply,
             }) => {
-                self.on_appended(index, first);
+                let offset = self.user.on_details(outcome.more());
+                let has_offset = matches!(offset, Offset::At(_));
+                self.reached
+                    .note_times("offset of a named repeat", (is_repeat && has_offset).into());
+                self.on_appended(index, first, offset);
                 self.set_verdict(
                     index,
                     if is_repeat {
@@ -233,6 +270,12 @@ impl Records {
         call.answer = match (call.request, outcome.answer()) {
             (NameRequest::Open, Some(ProducerAnswer::Opened { generation, next })) => {
                 self.opens += 1;
+                if let Some(opening) = outcome.more::<Opening>() {
+                    let has_mark = !opening.mark.is_empty();
+                    self.reached.note_times("mark returned", has_mark.into());
+                    (self.user.may_compress, call.mark) =
+                        (opening.may_compress, Some(opening.mark));
+                }
                 self.reached
                     .note_times("producer resumed", (next > 0).into());
                 NameAnswer::Held {

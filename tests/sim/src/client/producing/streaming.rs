@@ -5,11 +5,13 @@ use std::collections::VecDeque;
 use twostep_engine::__private::producers::{
     Fate, Form, NamedAppend, Pipeline, Place, ProducerAnswer, Refusal, Settled,
 };
-use twostep_engine::client::CallOutcome;
+use twostep_engine::__private::records::{Flaw, Queued};
+use twostep_engine::client::{CallOutcome, ClientCore};
 use twostep_engine::types::Time;
 
 use super::outcome::{FIRST_TOKEN, Outcome};
 use super::records::{Holding, Recorded, Records, STREAM, operation};
+use crate::client::record_user::RecordUser;
 use crate::judge::Moment;
 
 pub(super) const TOKENS: u64 = Pipeline::TOKENS;
@@ -25,9 +27,12 @@ pub(super) struct Streamer {
 }
 
 impl Streamer {
-    pub fn new(holding: Holding) -> Streamer {
+    pub fn new(holding: Holding, user: &RecordUser) -> Streamer {
+        let mut pipeline =
+            Pipeline::new(STREAM, holding.generation, holding.next, None, FIRST_TOKEN);
+        pipeline.allow_compression(user.may_compress);
         Streamer {
-            pipeline: Pipeline::new(STREAM, holding.generation, holding.next, None, FIRST_TOKEN),
+            pipeline,
             holding,
             unsettled: VecDeque::new(),
         }
@@ -55,10 +60,28 @@ impl Streamer {
                 form: Form::Pipelined,
             };
             let bytes = operation(STREAM, &format!("{next} of {generation}"));
+            let (seed, mark) = (records.user.draw_seed(), records.user.draw_mark());
+            let record = records.user.record(seed, &bytes);
+            self.pipeline
+                .push_queued(&Queued::of_record(&record, &mark));
             self.unsettled
-                .push_back(records.begin_append(head, vec![bytes.clone()], now));
-            self.pipeline.push(&bytes);
+                .push_back(records.begin_records(head, (&[record], &mark), now));
             self.holding.next += 1;
+        }
+    }
+
+    /// The calls of compressed batches leave in the next turn, as if another thread had made them.
+    pub fn turn(&mut self, core: &mut ClientCore, records: &mut Records, now: Time) {
+        if !records.user.is_active() {
+            self.pipeline.allow_compression(false);
+        }
+        self.pipeline.turn(core, now);
+        while let Some((token, draft)) = self.pipeline.take_draft() {
+            let call = draft.compressed();
+            records
+                .reached
+                .note_times("pipeline compressed", call.is_some().into());
+            self.pipeline.on_compressed(token, draft, call);
         }
     }
 
@@ -89,6 +112,9 @@ impl Streamer {
             Some(ProducerAnswer::Refused(Refusal::Fenced)) => {
                 records.reached.note("pipeline fenced");
             }
+            Some(ProducerAnswer::Refused(Refusal::Flawed(Flaw::Compressed))) => {
+                records.reached.note("pipeline fell back to plain batches");
+            }
             _ => {}
         }
         self.settle(records, now);
@@ -100,20 +126,31 @@ impl Streamer {
         assert!(
             matches!(
                 refusal,
-                None | Some(Refusal::Fenced | Refusal::Forbidden | Refusal::Quota)
+                None | Some(
+                    Refusal::Fenced
+                        | Refusal::Forbidden
+                        | Refusal::Quota
+                        | Refusal::Flawed(Flaw::TooLarge { .. })
+                )
             ),
             "the only writer of a generation gave up with {refusal:?}"
         );
-        while let Some(Settled { count, fate, .. }) = self.pipeline.take_settled() {
-            for (offset, call) in (0..).zip(self.unsettled.drain(..count)) {
+        while let Some(Settled {
+            count,
+            fate,
+            offset,
+        }) = self.pipeline.take_settled()
+        {
+            for (nth, call) in (0..).zip(self.unsettled.drain(..count)) {
                 records.appends[call].ended = Some(Moment(now.0));
                 match fate {
                     Fate::Appended(first) => records.on_appended(
                         call,
                         Place {
-                            index: first.index + offset,
+                            index: first.index + nth,
                             ..first
                         },
+                        offset.map(|it| it + u64::from(nth)).into(),
                     ),
                     Fate::Never(refusal) => records.on_refused(call, refusal),
                     Fate::Unknown | Fate::FencedInDoubt => {

@@ -2,10 +2,13 @@
 //! bytes for an old sequence, and appends of zombies.
 
 use twostep_engine::__private::producers::{Form, Generation, NamedAppend, ProducerRequest};
+use twostep_engine::__private::records::{Content, encode_content};
+use twostep_engine::Record;
 use twostep_engine::types::Time;
 
 use super::gateway::{Body, Request};
 use super::records::{Holding, LEDGER, NAMES, Recorded, Records, STREAM, operation};
+use crate::client::record_user::Encoding;
 use crate::judge::{NameAnswer, NameRequest, Verdict};
 use crate::random::Random;
 
@@ -31,6 +34,8 @@ struct Append {
     count: u64,
     /// Edition 0 has the same bytes in all processes and generations, as a file that is resumed.
     edition: u64,
+    /// Decides the attributes. Edition 0 has none.
+    seed: Option<u64>,
 }
 
 impl User {
@@ -44,7 +49,7 @@ impl User {
             (2..4, _) => (NameRequest::Delete, any),
             (4..14, _) => (NameRequest::Show, any),
             (14..24, _) if std::mem::take(&mut self.lacks_stream) => (NameRequest::Open, STREAM),
-            (_, Some(ledger)) => return self.draw_append(ledger, random).begin(records, now),
+            (_, Some(ledger)) => return self.begin_append(ledger, random, records, now),
             (90.., None) => (NameRequest::Open, LEDGER),
             (_, None) => (NameRequest::Show, LEDGER),
         };
@@ -107,8 +112,30 @@ impl User {
         }
     }
 
-    fn draw_append(&mut self, ledger: Holding, random: &mut Random) -> Append {
+    fn begin_append(
+        &mut self,
+        ledger: Holding,
+        random: &mut Random,
+        records: &mut Records,
+        now: Time,
+    ) -> Request {
+        if let Some(defect) = records.user.draw_defect(30) {
+            let spoiled = Append {
+                generation: ledger.generation,
+                sequence: ledger.next,
+                count: 2,
+                edition: random.word(),
+                seed: None,
+            };
+            return spoiled.begin(Encoding::Spoiled(defect), records, now);
+        }
+        let append = self.draw_append(ledger, records.user.draw_seed(), random);
+        append.begin(records.user.draw_encoding(), records, now)
+    }
+
+    fn draw_append(&mut self, ledger: Holding, seed: Option<u64>, random: &mut Random) -> Append {
         let next = Append {
+            seed,
             generation: ledger.generation,
             sequence: ledger.next,
             count: *random.pick(&[1, 1, 2, 3]),
@@ -143,12 +170,13 @@ impl User {
 }
 
 impl Append {
-    fn begin(self, records: &mut Records, now: Time) -> Request {
+    fn begin(self, encoding: Encoding, records: &mut Records, now: Time) -> Request {
         let Append {
             generation,
             sequence,
             count,
             edition,
+            seed,
         } = self;
         let form = if count == 1 {
             Form::Single
@@ -161,13 +189,29 @@ impl Append {
             sequence,
             form,
         };
-        let operations = Vec::from_iter(
-            (sequence..sequence + count)
-                .map(|line| operation(LEDGER, &format!("{line} of {edition}"))),
-        );
+        let seed = seed.filter(|_| edition != 0);
+        let lines = (sequence..sequence + count)
+            .map(|line| operation(LEDGER, &format!("{line} of {edition}")));
+        let batch = Vec::from_iter(lines.map(|line| records.user.record(seed, &line)));
+        let mark = records.user.draw_mark();
+        let index = records.begin_records(head, (&batch, &mark), now);
+        let call = match encoding {
+            Encoding::Bare => {
+                head.encode_call(&Vec::from_iter(batch.iter().map(Record::operation)))
+            }
+            Encoding::Annexed | Encoding::Compressed => {
+                let mut content = Content::of_records(&batch);
+                content.mark = &mark;
+                encode_content(None, Some(head), &content, encoding == Encoding::Compressed)
+            }
+            Encoding::Spoiled(defect) => {
+                records.on_spoiled(index);
+                defect.encode(Some(head), &batch)
+            }
+        };
         Request {
-            body: Body::Append(head.encode_call(&operations)),
-            recorded: Recorded::Append(records.begin_append(head, operations, now)),
+            body: Body::Append(call),
+            recorded: Recorded::Append(index),
         }
     }
 }

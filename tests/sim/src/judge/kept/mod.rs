@@ -63,7 +63,7 @@ pub(crate) struct OwnLimits {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Decided {
     pub time_ns: u64,
-    /// The length of each operation that followers get.
+    /// The stored length of each operation that followers get. A compressed batch counts as one.
     pub operations: Vec<u64>,
     /// Before protocol version 4, all ordered bytes count. None from then on.
     pub ordered_bytes: Option<u64>,

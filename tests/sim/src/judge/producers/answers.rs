@@ -96,8 +96,21 @@ fn fits_order(log: &Log<'_>, call: &NameCall) -> bool {
             .iter()
             .any(|after| after.authors.iter().all(is_older));
         (call.request == NameRequest::Show || !has_zombie)
+            && (call.mark.as_ref()).is_none_or(|mark| is_last_mark(mark, prefix, next))
             && last.is_none_or(|last| prefix.last().is_some_and(|one| one.place == last))
     })
+}
+
+/// Whether a name has this mark when it has `next` after this prefix.
+fn is_last_mark(mark: &[u8], prefix: &[Record<'_>], next: u64) -> bool {
+    let has_it = |one: &Author<'_>| {
+        let head = one.sent.call.sequenced.as_ref();
+        one.sequence + 1 == next && head.is_some_and(|head| head.mark == mark)
+    };
+    match prefix.last() {
+        _ if next == 0 => mark.is_empty(),
+        last => last.is_none_or(|last| last.authors.iter().any(has_it)),
+    }
 }
 
 /// Says why the answer to an append is false.

@@ -2,6 +2,7 @@
 
 mod kept;
 mod producers;
+mod records;
 
 use super::Guarantee::{Acknowledged, Never, NoInvention, Once, OneOrder, RealTime, WholeBatches};
 use super::*;
@@ -36,6 +37,7 @@ impl Call {
             decree,
             index,
             count,
+            offset: Offset::Untold,
         }];
         self.got(Answer::Appended)
     }
@@ -57,6 +59,7 @@ fn stream(decrees: &str) -> Stream {
                 time_ns: Some(decree),
                 operation: vec![letter],
                 seen: Moment(1000),
+                ..Entry::default()
             }));
         stream.through = Some(Place::end_of(decree));
     }

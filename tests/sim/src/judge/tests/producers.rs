@@ -206,3 +206,23 @@ fn a_restore_fences_all_holders_and_keeps_next() {
         breaks(&clean, TrueVerdict, |it| it.name_calls[1].answer = wrong);
     }
 }
+
+#[test]
+fn an_open_returns_the_mark_of_the_last_append() {
+    let marked = |began, letter, sequence, mark: &str| {
+        let mut call = call(began, letter).by("G", sequence).at(sequence + 1);
+        call.sequenced.as_mut().unwrap().mark = mark.into();
+        call
+    };
+    for last in ["second", ""] {
+        let calls = [marked(20, "a", 0, "first"), marked(30, "b", 1, last)];
+        let mut clean = named(&[asked(40, Open, held("H", 2))], &calls, "a|b");
+        clean.name_calls[0].mark = Some(Vec::new());
+        clean.name_calls[1].mark = Some(last.into());
+        for open in [0, 1] {
+            breaks(&clean, TrueVerdict, |it| {
+                it.name_calls[open].mark = Some("first".into());
+            });
+        }
+    }
+}

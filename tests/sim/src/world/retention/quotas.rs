@@ -127,9 +127,10 @@ impl World<'_> {
             }
             let name = (one.request.session, one.request.seq);
             let is_part = one.request.kind == RequestKind::Part;
-            if one.streamed.is_some() || is_part && execution.committed.contains(&name) {
-                let (streamed, sent) = (one.streamed.as_ref(), one.request.operation.len());
-                let whole = streamed.map(Vec::len).filter(|bytes| *bytes <= sent);
+            let stored = one.stored_bytes();
+            if stored.is_some() || is_part && execution.committed.contains(&name) {
+                let sent = one.request.operation.len() + one.annex_bytes;
+                let whole = stored.filter(|bytes| *bytes <= sent);
                 let account = self.retaining.quotas.accounts.entry(one.client);
                 account.or_default().add(decree, whole, sent);
             }

@@ -46,7 +46,7 @@ impl World<'_> {
             decided.concerns_quota |= self.concerns_quota(&one);
             decided
                 .operations
-                .extend(one.streamed.as_ref().map(|it| it.len() as u64));
+                .extend(one.stored_bytes().map(|it| it as u64));
             match one.request.kind {
                 RequestKind::Operation if Some(one.client) == hostile => {
                     self.reached.note("append of a read-only client ordered");

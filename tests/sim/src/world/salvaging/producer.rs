@@ -8,6 +8,7 @@ use twostep_engine::__private::producers::{
     Form, NamedAppend, ProducerAnswer, ProducerRequest, Refusal,
 };
 use twostep_engine::__private::quotas;
+use twostep_engine::__private::records::Opening;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::message::Outcome;
@@ -27,7 +28,7 @@ pub(super) fn continue_all(
     keyring: &Keyring,
 ) -> Result<u64, String> {
     let mut count = 0;
-    for ((client, name), next) in next_appends(order, executor.executed().0) {
+    for ((client, name), (next, mark)) in next_appends(order, executor.executed().0) {
         let keys = match keyring.listed(client, executor.clients())[..] {
             [] if executor.clients().has_revoked(client) => continue,
             [keys] => keys,
@@ -44,17 +45,17 @@ pub(super) fn continue_all(
             seq: count,
         };
         writer
-            .resume(next)
+            .resume(next, mark)
             .map_err(|why| format!("the producer {name} {why}"))?;
     }
     Ok(count)
 }
 
-/// What each producer would send next. It leaves out the names that may have been deleted.
+/// What each producer would send next, and its last mark. It leaves out the names that may have been deleted.
 fn next_appends(
     order: &BTreeMap<u64, ExecutedDecree>,
     end: u64,
-) -> BTreeMap<(ClientId, &str), NamedAppend<'_>> {
+) -> BTreeMap<(ClientId, &str), (NamedAppend<'_>, &[u8])> {
     let last_gap = (1..=end).rfind(|decree| !order.contains_key(decree));
     let (mut next, mut sent) = (BTreeMap::new(), None);
     for one in order
@@ -71,7 +72,7 @@ fn next_appends(
             .filter(|_| one.is_named && one.streamed.is_some())
         {
             (head.sequence, head.form) = (head.sequence + 1, Form::Batch);
-            next.insert((one.client, head.name), *head);
+            next.insert((one.client, head.name), (*head, one.mark));
         }
     }
     next
@@ -88,7 +89,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn resume(&mut self, mut head: NamedAppend<'_>) -> Result<(), String> {
+    fn resume(&mut self, mut head: NamedAppend<'_>, mark: &[u8]) -> Result<(), String> {
         self.call(RequestKind::Open, &[])?;
         let operations = [workload::increment(0)];
         let reply = self.call(RequestKind::Admin, &head.encode_call(&operations))?;
@@ -99,7 +100,8 @@ impl Writer<'_> {
             name: head.name,
             seen: self.executor.executed().0,
         };
-        match ProducerAnswer::parse(&self.call(RequestKind::Admin, &open.to_bytes())?) {
+        let opened = self.call(RequestKind::Admin, &open.to_bytes())?;
+        match ProducerAnswer::parse(&opened) {
             Some(ProducerAnswer::Opened { generation, next }) if next == head.sequence => {
                 head.generation = generation;
             }
@@ -109,6 +111,10 @@ impl Writer<'_> {
                     head.sequence
                 ));
             }
+        }
+        let found = ProducerAnswer::more_in::<Opening>(&opened).map(|it| it.mark);
+        if found.as_deref() != Some(mark) {
+            return Err(format!("has the mark {mark:?}, but finds {found:?}"));
         }
         // A salvaged cluster keeps the quotas.
         let is_full = quotas::is_full(self.executor, self.client);

@@ -189,6 +189,7 @@ impl Follower {
                     None => hex::decode(line.operation)?,
                 },
                 seen: site.now(),
+                ..Entry::default()
             });
         }
         Ok(())

@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::Request;
 use serde::Deserialize;
 use serde_json::json;
-use twostep_sim::__private::judge::{Answer, Call, Packing, Receipt};
+use twostep_sim::__private::judge::{Answer, Call, Offset, Packing, Receipt};
 use twostep_sim::random::Random;
 
 use super::http;
@@ -189,5 +189,6 @@ fn receipt(answer: &str) -> Result<Receipt> {
         decree: first.decree,
         index: Some(first.index),
         count,
+        offset: Offset::Untold,
     })
 }

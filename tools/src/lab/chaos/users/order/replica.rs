@@ -142,6 +142,7 @@ impl Replica {
                 time_ns: None,
                 operation,
                 seen: site.now(),
+                ..Entry::default()
             });
         }
     }
