@@ -84,8 +84,16 @@ async fn last_operation_of(client: &Client, decree: Decree) -> Result<Place, Fol
     let first = Place(decree, 0);
     let mut follower = resume(client, Some(first.cursor(client)));
     set_window(&mut follower, WINDOW_BYTES);
-    match Piece::read(&mut follower).await {
-        Err(FollowError::Gone(_)) => Ok(Place::behind(decree)),
-        piece => Ok(piece?.last_operation.unwrap_or(first)),
+    let mut last = first;
+    loop {
+        let piece = match Piece::read(&mut follower).await {
+            Err(FollowError::Gone(_)) => return Ok(Place::behind(decree)),
+            piece => piece?,
+        };
+        last = piece.last_operation.unwrap_or(last);
+        // A piece may end between two compressed batches.
+        if piece.end >= Place::behind(decree) {
+            return Ok(last);
+        }
     }
 }

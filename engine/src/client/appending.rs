@@ -4,6 +4,7 @@ use thiserror::Error;
 use twostep_crypto::{Context, digest_unscoped};
 use twostep_protocol::__private::Rule;
 
+use super::consumers::requests::in_time;
 use super::cursor::Cursor;
 use super::pool::{PoolError, QUOTA_FULL, SessionPool, Unappended};
 use super::records::content::Content;
@@ -15,6 +16,7 @@ use crate::execution::records::answer::{Details, Flaw};
 use crate::execution::records::record::Record;
 use crate::message::part::{Append, AppendFate};
 use crate::platform;
+use crate::types::Decree;
 
 /// An operation that the cluster has executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -285,7 +287,22 @@ impl SessionPool {
             reply: reply.reply.map(<[u8]>::to_vec),
             is_repeat,
         };
-        Ok((appended, details.and_then(|it| it.offset)))
+        let offset = match details {
+            Some(details) => details.offset,
+            None if self.has_details() => Box::pin(self.look_up_offset(cursor)).await,
+            None => None,
+        };
+        Ok((appended, offset))
+    }
+
+    /// For an append that was encoded before the client knew of protocol version 5.
+    async fn look_up_offset(&self, cursor: Cursor) -> Option<u64> {
+        let (decree, index) = match cursor.index.checked_sub(1) {
+            Some(index) => (cursor.decree, index),
+            None => (Decree(cursor.decree.0 - 1), Cursor::END),
+        };
+        let found = in_time(self, self.client().offset_after(decree, index)).await;
+        found.ok()?.ok()??.offset
     }
 }
 

@@ -24,10 +24,7 @@ const UNPACKED_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cut {
     BetweenDecrees,
-    /// Between two calls.
-    Anywhere,
-    /// The same, and it must end with an epoch.
-    WhereOffsetsBegin,
+    BetweenCalls,
 }
 
 /// Where a follower begins.
@@ -205,7 +202,7 @@ impl Follower<'_> {
     pub(crate) async fn advance(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         let Some(pages) = &mut self.pages else {
             self.fill().await?;
-            let parts = self.unpack(Cut::Anywhere)?;
+            let parts = self.unpack(Cut::BetweenCalls)?;
             return Ok(parts
                 .iter()
                 .flat_map(Unpacked::entries)
@@ -246,22 +243,18 @@ impl Follower<'_> {
     /// Waits for the next decrees, and gives them with their offsets. The last one may be cut short.
     pub(crate) async fn read_parts(&mut self) -> Result<Vec<Unpacked>, FollowError> {
         self.fill().await?;
-        let note = &self.first[0].note;
-        if !self.offsets.knows(note.decree) {
-            Box::pin(self.offsets.prepare(self.following.client, note)).await?;
+        let Following { client, links, .. } = &mut self.following;
+        if !self.offsets.knows(client, &self.first) {
+            Box::pin(self.offsets.prepare(client, links, &self.first)).await?;
         }
-        self.unpack(Cut::WhereOffsetsBegin)
+        self.unpack(Cut::BetweenCalls)
     }
 
     /// Takes decrees that it has read, until their compressed batches have given [`UNPACKED_BYTES`].
     fn unpack(&mut self, cut: Cut) -> Result<Vec<Unpacked>, FollowError> {
         let (mut parts, mut bytes) = (Vec::<Unpacked>::new(), 0);
-        let cluster = self.first[0].note.cluster;
         while bytes < UNPACKED_BYTES
-            && let Some(next) = self.first.pop_front_if(|next| {
-                // Offsets begin with an epoch.
-                cut != Cut::WhereOffsetsBegin || next.note.cluster == cluster
-            })
+            && let Some(next) = self.first.pop_front()
         {
             let decree = next.note.decree;
             let from = match self.after {
@@ -270,7 +263,7 @@ impl Follower<'_> {
             };
             let room = match cut {
                 Cut::BetweenDecrees => usize::MAX,
-                _ => UNPACKED_BYTES - bytes,
+                Cut::BetweenCalls => UNPACKED_BYTES - bytes,
             };
             let mut part = match Unpacked::part(next, from, room) {
                 Ok(part) => part,

@@ -22,7 +22,7 @@ const POLLS_ALIKE: u32 = 25;
 pub(crate) struct Following<'a> {
     pub client: &'a Client,
     pub reader: Reader,
-    links: OrderLinks<'a>,
+    pub links: OrderLinks<'a>,
     /// While it is the reader's turn: when that begins.
     asks_at: Option<Time>,
     window_bytes: usize,

@@ -82,6 +82,13 @@ impl Scale {
         gaps.fold(offset, |at, gap| if at == gap.start { gap.end } else { at })
     }
 
+    /// The offset that lies this many operations of one decree before `offset`.
+    pub fn before(&self, offset: u64, operations: u64) -> u64 {
+        let gaps = self.gaps.iter().rev().filter(|_| operations > 0);
+        let end = gaps.fold(offset, |at, gap| if at == gap.end { gap.start } else { at });
+        end.saturating_sub(operations)
+    }
+
     /// The gap in which a restore has lost this offset.
     pub fn gap_around(&self, offset: u64) -> Option<&Range<u64>> {
         (self.gaps.iter()).find(|gap| gap.start < offset && offset < gap.end)
@@ -122,6 +129,7 @@ mod tests {
             [70, 71, 2000].map(|it| scale.gap_around(it)),
             [None, Some(&(70..1000)), None]
         );
+        assert_eq!([0, 3].map(|it| scale.before(2000, it)), [2000, 67]);
         assert_eq!(scale.operations_in(60..3507), 10 + 5 + 2);
         let new_order = late_clock.restored(Decree::NONE, 9000);
         assert_eq!((new_order.next, new_order.scale.unwrap().since), (9000, 1));

@@ -90,7 +90,7 @@ impl Proven {
                 let compressed = numbered.annex.and_then(|annex| annex.compressed);
                 let count = match compressed {
                     Some(it) if note.is_some() => it.count,
-                    Some(_) if has_records => return Err(UNMARKED_BATCH),
+                    Some(_) if has_records => return Err(Refuted::Unmarked(decree)),
                     // Before version 5 it is a request like any other.
                     Some(_) => {
                         numbering.count_as_one(numbered);
@@ -120,8 +120,12 @@ impl Proven {
     }
 }
 
-const UNMARKED_BATCH: Refuted =
-    Refuted::Altered("it has a compressed batch, and does not say whether that was executed");
+/// Whether a check needs the note of this body, which is of protocol version 5 or later.
+pub(super) fn needs_note(batch: &Batch) -> bool {
+    let note = Note::default();
+    let batch = batch.clone();
+    ExecutedDecree { note, batch }.compressed_content_bytes() > 0
+}
 
 fn unpack(
     batch: &Batch,

@@ -5,6 +5,8 @@ use std::io;
 use thiserror::Error;
 use twostep_crypto::ClusterId;
 
+use crate::types::Decree;
+
 /// Why a file proves nothing.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -20,6 +22,10 @@ pub enum Refuted {
     OtherCluster(ClusterId),
     #[error("the proof was altered: {0}")]
     Altered(&'static str),
+    #[error(
+        "decree {0} has a compressed batch, and the proof does not say whether that was appended; ask for a proof with marks, which release 0.5.0 writes"
+    )]
+    Unmarked(Decree),
     /// The kind `Unsupported` means that the proof has a newer format than this release reads.
     #[error("cannot read the proof: {0}")]
     Io(io::Error),

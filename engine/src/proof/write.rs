@@ -12,6 +12,7 @@ use super::frames::{
     bare_body, write_frame,
 };
 use super::marks::signed_results;
+use super::proven::needs_note;
 use crate::client::order_links::OrderLinks;
 use crate::client::{Client, FollowError, ReadError, StreamStart};
 use crate::configuration::Configuration;
@@ -206,10 +207,14 @@ pub async fn write_proof(
                 }
             }
             if (first..=until).contains(&decree) {
-                let kind = match (one.compressed_content_bytes(), form) {
-                    (0, _) => BODY,
-                    (_, ProofForm::Marked) => COMPRESSED_BODY,
-                    (_, ProofForm::Unmarked) => return Err(ProofError::Compressed(decree)),
+                let epoch = epoch_of(&prover.epochs, decree);
+                let has_records = epoch.is_some_and(|it| Rule::Records.holds_in(it.version()));
+                if form == ProofForm::Unmarked && has_records && needs_note(&one.batch) {
+                    return Err(ProofError::Compressed(decree));
+                }
+                let kind = match one.compressed_content_bytes() {
+                    0 => BODY,
+                    _ => COMPRESSED_BODY,
                 };
                 write_frame(out, kind, &bare_body(&one.batch))?;
             } else {

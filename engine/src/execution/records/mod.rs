@@ -20,3 +20,6 @@ pub const RECORDS_MAX: usize = 1 << 16;
 /// The same without compression. Followers of all releases read at most 65,535 requests in a bundle,
 /// and the head, the annex and a mark of new keys take three of them.
 pub const PLAIN_RECORDS_MAX: usize = u16::MAX as usize - 3;
+
+#[cfg(test)]
+mod tests;

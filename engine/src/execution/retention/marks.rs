@@ -166,14 +166,17 @@ impl Marks {
 
     /// About how many operations of version 5 follow this place.
     pub fn operations_after(&self, place: Place) -> u64 {
-        let up_to = |decree| self.interpolated(decree, |mark| mark.operations);
+        let passed = self.interpolated(place.decree, |mark| mark.operations);
         let within = self.unfinished(place).map_or(0, |mark| {
             let indexes = mark.operations_end.unwrap_or(0) - 1 - place.index;
-            let own = mark.operations - up_to(place.decree.saturating_sub(1));
+            let (before, _) = self.around(place.decree.saturating_sub(1));
             // Heads and refused requests have indexes, too.
-            u64::from(indexes).min(own.max(1))
+            match before.decree < mark.decree {
+                true => u64::from(indexes).min(mark.operations - before.operations),
+                false => u64::from(indexes),
+            }
         });
-        self.now.operations - up_to(place.decree) + within
+        self.now.operations - passed + within
     }
 
     fn interpolated(&self, decree: u64, figure: fn(&Mark) -> u64) -> u64 {

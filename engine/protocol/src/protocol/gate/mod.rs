@@ -380,9 +380,15 @@ fn passes_at(space: Space, bundle: &Bundle, member: &Member) -> bool {
     has_space || is_administration(bundle, member)
 }
 
+/// A compressed batch has its operations in an annex, which repeats the session and seq of its head.
 fn has_operations(bundle: &Bundle) -> bool {
-    let mut requests = bundle.view().requests();
-    requests.any(|request| matches!(request.kind, RequestKind::Operation | RequestKind::Part))
+    let mut before = None;
+    bundle.view().requests().any(|request| {
+        let name = Some((request.session, request.seq));
+        let is_repeat = std::mem::replace(&mut before, name) == name;
+        matches!(request.kind, RequestKind::Operation | RequestKind::Part)
+            || request.kind == RequestKind::Admin && is_repeat
+    })
 }
 
 fn is_administration(bundle: &Bundle, member: &Member) -> bool {

@@ -2,7 +2,7 @@ use super::*;
 use crate::configuration::Admission;
 use crate::machine::{Input, Question, Record};
 use crate::message::Message;
-use crate::message::batch::Request;
+use crate::message::batch::{BundleWriter, Request};
 use crate::protocol::submitting::gate_port;
 use crate::protocol::testing::{Effect, TestNode, bundle, client, six};
 use crate::types::{Digest, Party, Seq, SessionId};
@@ -180,6 +180,26 @@ fn the_gate_shuts_only_if_the_nodes_with_space_are_too_few() {
         !leader.takes(RequestKind::Operation),
         "one is full, and one is down"
     );
+}
+
+#[test]
+fn a_compressed_batch_is_no_request_of_administration() {
+    let configuration = six(Admission::Mac);
+    let has_operations_with = |seqs: [u64; 2]| {
+        let mut writer = BundleWriter::new(id());
+        for seq in seqs {
+            assert!(writer.push(&Request {
+                kind: RequestKind::Admin,
+                session: SessionId::new(1, 0),
+                seq: Seq(seq),
+                operation: b"x",
+            }));
+        }
+        let scope = configuration.scope();
+        let bytes = twostep_net::Body::from_vec(writer.finish_bare(&scope).to_vec());
+        has_operations(&Bundle::parse(bytes, &scope, configuration.limits()).unwrap())
+    };
+    assert_eq!([[1, 2], [1, 1]].map(has_operations_with), [false, true]);
 }
 
 #[test]

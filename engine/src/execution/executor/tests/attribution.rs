@@ -6,6 +6,9 @@ use twostep_protocol::__private::{Usage, Waste};
 
 use super::quotas::scene::{Learner, OPERATION, WRITER, client_id};
 use super::*;
+use crate::client::records::content::Content;
+use crate::client::records::draft::encode_content;
+use crate::execution::append_batch::encode_single;
 use crate::execution::key_question::KeyQuestion;
 use crate::execution::meter::Metered;
 use crate::message::part::{Append, AppendFate, AppendReply, Part};
@@ -139,8 +142,17 @@ fn a_question_about_a_key_gets_what_an_ordered_repeat_would_get() {
         };
         KeyQuestion::reply_in(reply.unwrap()).map(<[u8]>::to_vec)
     };
-    let batch = crate::execution::append_batch::encode_call(Some([2; 16]), &[b"a", b"b"]);
-    for call in [keyed(1, &OPERATION), batch] {
+    let batch = encode_content(
+        Some([2; 16]),
+        None,
+        &Content::of_operations(&[b"a", b"b"]),
+        false,
+    );
+    let single = encode_single(Append {
+        key: Some([1; 16]),
+        operation: &OPERATION,
+    });
+    for call in [single, batch] {
         assert_eq!(ask(&mut learner, &call), None);
         learner.call(WRITER, RequestKind::Part, &call).unwrap();
         let asked = ask(&mut learner, &call);

@@ -8,6 +8,7 @@ mod members;
 mod parts;
 mod producers;
 mod quotas;
+mod records;
 mod replies;
 mod runs;
 mod stream;
