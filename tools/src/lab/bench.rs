@@ -14,7 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::builder::ArgPredicate;
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
-use twostep_bench::__private::{FollowerReport, run_in_stages, run_producers_with};
+use twostep_bench::__private::{FollowerReport, run_in_stages};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
@@ -569,13 +569,7 @@ fn to_follower(
     config: &LoadConfig,
     each: &mut dyn FnMut(&Sample),
 ) -> Result<(LoadReport, Stages, FollowerReport)> {
-    let configs = match args.producers {
-        None => return followed::run(config, folder, None, each),
-        Some(1) => vec![config.clone()],
-        Some(count) => identities::configs(config, folder, "--producers", count)?,
-    };
-    let (report, follower) = run_producers_with(args.payload.payload(), &configs, each)?;
-    Ok((report, Stages::default(), follower))
+    followed::run(config, folder, args.producers, args.payload.payload(), each)
 }
 
 fn make_calls(

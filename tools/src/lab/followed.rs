@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use twostep_bench::__private::{FollowerReport, run_producers, run_with_follower};
+use twostep_bench::__private::{FollowerReport, Payload, run_producers_with, run_with_follower};
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 
 use super::identities;
@@ -19,6 +19,7 @@ pub fn run(
     config: &LoadConfig,
     folder: &Path,
     producers: Option<u16>,
+    payload: Payload,
     on_second: &mut dyn FnMut(&Sample),
 ) -> Result<(LoadReport, Stages, FollowerReport)> {
     let configs = match producers {
@@ -34,7 +35,7 @@ pub fn run(
             return Ok((report, Stages::of_client(stages), follower));
         }
     };
-    let (report, follower) = run_producers(&configs, on_second)?;
+    let (report, follower) = run_producers_with(payload, &configs, on_second)?;
     Ok((report, Stages::default(), follower))
 }
 
