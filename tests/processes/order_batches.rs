@@ -48,9 +48,9 @@ fn a_batch_is_appended_whole_and_once_or_not_at_all() {
         ("b", "\r\n".to_owned(), 400, "at least one"),
         (
             "b",
-            lines_of(&[""; 10_001]),
+            lines_of(&[""; 10_485]),
             413,
-            "at most 10,000 operations",
+            "at most 65,536 operations",
         ),
         (
             "b",

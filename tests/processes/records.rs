@@ -287,8 +287,10 @@ fn http_gives_back_the_records_that_it_took_with_their_offsets() {
 #[test]
 #[ignore = "in .ci/run"]
 fn only_compression_carries_the_last_four_operations_of_the_largest_batch() {
-    let testnet = Testnet::running(4, "--order --request-bytes-max 2097152");
+    let testnet = Testnet::running(4, &format!("--order {SMALL}"));
+    change(&testnet, "set request_bytes_max=2097152");
     let pool = connect(&testnet.client(0));
+    within(pool.order_ends()).unwrap();
     let all = vec!["x"; 65_537];
     let append = |count| within(pool.append_batch(&all[..count], None)).map(|it| it.offset);
     assert_eq!(append(65_532), Ok(Some(0)));
