@@ -429,9 +429,9 @@ pub mod order {
 
 /// What the streams of the gateway need beside a follower.
 pub mod streams {
+    pub use crate::client::offsets::{offset_after, parse_offset};
     pub use crate::client::streams::ends::EndDecrees;
     pub use crate::client::streams::excerpt::Excerpt;
-    pub use crate::client::streams::offsets::{offset_after, parse_offset};
     pub use crate::client::streams::start::{check_kept, is_at_end, reached_decree, resume};
     pub use crate::client::streams::time_search::decree_before;
     pub use crate::execution::entries::Entry;
@@ -482,7 +482,8 @@ pub mod records {
     pub fn first_offset(recent: &crate::execution::recent::Recent, decree: u64) -> Option<u64> {
         let (_, link) = recent.get(decree)?;
         let has_offset = decree >= recent.offsets.scale.as_ref()?.since;
-        link.filter(|_| has_offset).map(|link| link.first_offset())
+        link.filter(|_| has_offset)
+            .map(crate::execution::link::Link::first_offset)
     }
 }
 

@@ -62,9 +62,9 @@ mod proofs;
 mod quotas;
 mod recipes;
 mod record_commands;
+mod records;
 #[cfg(feature = "redis")]
 mod redis_line;
-mod records;
 mod repair_rate;
 mod repeats;
 mod retention_command;

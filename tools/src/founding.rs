@@ -10,8 +10,10 @@ use twostep_engine::__private::{Heritage, Rule};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::tunables::StateMachineKind;
 
-use crate::admin::COMPRESSION_WARNING;
 use crate::exit::{Failure, Status};
+
+/// Admins and founders read this before they allow compression.
+pub const COMPRESSION_WARNING: &str = "followers, gateways and proof tools of release 0.4.0 and earlier will stop with an error at the first compressed batch";
 
 #[derive(Args)]
 pub struct CompressionFlag {

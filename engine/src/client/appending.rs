@@ -6,11 +6,14 @@ use twostep_protocol::__private::Rule;
 
 use super::consumers::requests::in_time;
 use super::cursor::Cursor;
+use super::facade::Client;
 use super::pool::{PoolError, QUOTA_FULL, SessionPool, Unappended};
+use super::reads::Freshness;
 use super::records::content::Content;
-use super::records::draft::{Draft, Head};
+use super::records::draft::{COMPRESSED_BYTES_MIN, Draft, Head};
 use super::service::CallKind;
 use crate::execution::append_batch::{BatchHead, TAKES_NO_APPENDS, encode_single};
+use crate::execution::cluster_request::{ClusterAnswer, ClusterRequest};
 use crate::execution::records::PLAIN_RECORDS_MAX;
 use crate::execution::records::answer::{Details, Flaw};
 use crate::execution::records::record::Record;
@@ -303,6 +306,24 @@ impl SessionPool {
         };
         let found = in_time(self, self.client().offset_after(decree, index)).await;
         found.ok()?.ok()??.offset
+    }
+}
+
+impl Client {
+    /// Whether to try compression for a batch of this size. For one that has no other form, the learners decide.
+    pub(super) async fn tries_compression(&self, count: usize, bytes: usize) -> bool {
+        if bytes < COMPRESSED_BYTES_MIN || !Rule::Records.holds_in(self.version()) {
+            return false;
+        }
+        if self.compression.take_unknown() {
+            let question = ClusterRequest::ShowSettings.to_question();
+            if let Ok(Some(read)) = Box::pin(self.try_read(question, Freshness::Stale)).await
+                && let Some(ClusterAnswer::Settings(settings)) = ClusterAnswer::parse(&read.reply)
+            {
+                self.compression.set(settings.has_compression);
+            }
+        }
+        self.compression.is_given() || count > PLAIN_RECORDS_MAX
     }
 }
 

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use super::records::draft::Filling;
-use crate::execution::append_batch::{BatchHead, member_header};
+use crate::execution::append_batch::BatchHead;
 use crate::execution::records::attributes::{GAP_BYTES_MAX, ListWriter, entry_of};
+use crate::execution::records::members::member_header;
 use crate::execution::records::record::Record;
 
 /// A ring that is mostly empty keeps this much memory while its producer is busy.

@@ -25,6 +25,7 @@ mod belief;
 /// Has no items. Programs of earlier releases may name it.
 pub mod bundling {}
 pub mod call_history;
+mod compressor;
 pub(crate) mod consumers;
 mod core;
 mod cursor;
@@ -48,6 +49,7 @@ mod long_wait;
 mod matching;
 mod notices;
 mod offset_count;
+pub(crate) mod offsets;
 pub(crate) mod order_links;
 mod order_questions;
 mod order_timeout;
@@ -65,6 +67,7 @@ pub(crate) mod records;
 mod repeats;
 pub(crate) mod revocation;
 pub(crate) mod saved_state;
+mod search;
 mod sender;
 mod sent_bundles;
 mod service;
@@ -106,9 +109,9 @@ pub use cursor::{BadCursor, Cursor};
 pub use direct::DirectError;
 pub use follow_error::FollowError;
 pub use follower::{Follower, OrderedDecree, StreamStart};
+pub use offsets::OffsetError;
 pub use producer::{Delivery, Producer, ProducerError};
 pub use saved_state::SavedState;
-pub use streams::offsets::OffsetError;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

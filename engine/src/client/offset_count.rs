@@ -151,3 +151,39 @@ fn is_of_later_epoch(client: &Client, note: &Note) -> bool {
     let epoch = client.configuration();
     note.decree > epoch.base().0 && note.epoch > epoch.epoch().0
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Limits};
+    use crate::quorum::FaultModel;
+    use crate::serialization::prefixed;
+    use crate::types::NodeId;
+
+    #[test]
+    fn no_liar_chooses_an_offset_or_ends_a_follower() {
+        let epoch = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+        let says = |offset| {
+            let scale = Arc::default();
+            Content::Bytes(prefixed(&[], &OffsetAfter { offset, scale }))
+        };
+        let judge = |contents: &[Content], is_patient| {
+            let answers = contents.iter().cloned().map(|content| Answer {
+                executed: 9,
+                content,
+            });
+            let answers = (0..).map(NodeId).zip(answers).collect();
+            verdict(&answers, &epoch, 9, is_patient).map(|found| found.map(|it| it.offset))
+        };
+        let (truth, lacks) = (says(Some(70)), Content::Lacks(11));
+        for lie in [says(Some(71)), says(None), Content::Withheld, lacks.clone()] {
+            let answers = [lie, truth.clone(), lacks.clone(), truth.clone()];
+            assert_eq!(judge(&answers[..3], true), None);
+            assert_eq!(judge(&answers, true), Some(Ok(Some(70))));
+        }
+        let gone = Some(Err(FollowError::Gone(Decree(10))));
+        assert_eq!(judge(&vec![lacks.clone(); 3], true), gone);
+        assert_eq!(judge(&vec![lacks; 2], false), gone);
+    }
+}

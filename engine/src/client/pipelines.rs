@@ -8,9 +8,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot, wat
 use twostep_net::WakeUp;
 
 use super::backlog::Queued;
+use super::compressor::Compressor;
 use super::fates::{AwaitedFate, Fates};
 use super::pipeline::{Fate, Pipeline, Settled};
-use super::records::compressor::Compressor;
 use super::records::draft::Draft;
 use super::{ClientCore, SessionHandle};
 use crate::disk::lock;

@@ -16,6 +16,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::append_keys::Key;
 use super::records::PLAIN_RECORDS_MAX;
 use super::records::annex::Annex;
+use super::records::members::{
+    IS_ANNEX_AT, MEMBER_BYTES, annex_header, header_of, member_header, take_member,
+};
 use crate::message::batch::{Request, RequestKind};
 use crate::message::part::Append;
 use crate::types::SessionId;
@@ -27,8 +30,6 @@ pub(crate) const TAKES_NO_APPENDS: [u8; 1] = [u8::MAX];
 const WITHOUT_KEY: u8 = 4;
 const WITH_KEY: u8 = 5;
 const SINGLE: u8 = 6;
-/// Where the header of a member says that it is an annex.
-const IS_ANNEX_AT: usize = 4;
 /// A call with an annex may exceed `request_bytes_max` by this much. Each body has that room.
 pub(crate) const ANNEX_ROOM_BYTES: usize = 64;
 
@@ -42,7 +43,7 @@ pub struct BatchHead {
 impl BatchHead {
     pub const BYTES_MAX: usize = 1 + size_of::<u128>() + size_of::<Key>();
     /// What a member takes beside its operation.
-    pub const MEMBER_BYTES: usize = 25;
+    pub const MEMBER_BYTES: usize = MEMBER_BYTES;
     /// The most members of a batch that a program cuts by itself.
     pub const MEMBERS_MAX: usize = 10_000;
 
@@ -127,30 +128,6 @@ pub(crate) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>)
         call.extend_from_slice(&member_header(operation));
         call.extend_from_slice(operation);
     }
-}
-
-pub(crate) fn member_header(operation: &[u8]) -> [u8; BatchHead::MEMBER_BYTES] {
-    header_of(operation.len())
-}
-
-pub(crate) fn annex_header(length: usize) -> [u8; BatchHead::MEMBER_BYTES] {
-    let mut header = header_of(length);
-    header[IS_ANNEX_AT] = 1;
-    header
-}
-
-fn header_of(length: usize) -> [u8; BatchHead::MEMBER_BYTES] {
-    let length = u32::try_from(length).expect("it fits a request");
-    let mut header = [0; BatchHead::MEMBER_BYTES];
-    header[..4].copy_from_slice(&length.to_le_bytes());
-    header
-}
-
-/// Removes a member from the front, and returns its operation.
-#[inline]
-pub(crate) fn take_member<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = rest.split_off(..BatchHead::MEMBER_BYTES)?.first_chunk()?;
-    rest.split_off(..u32::from_le_bytes(*length) as usize)
 }
 
 /// The head, the members and the annex of a call. None if it is only one request.

@@ -3,11 +3,12 @@
 
 use std::ops::Range;
 
-use super::append_batch::{BatchHead, is_member, take_member};
+use super::append_batch::{BatchHead, is_member};
 use super::notes::{Delivered, ExecutedDecree};
 use super::numbering::Numbering;
 use super::producers::wire::ProducerRequest;
 use super::records::attributes::{AttributeList, Attributes};
+use super::records::members::take_member;
 use super::stream::OrderedOperation;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{ClientId, Decree, Timestamp};

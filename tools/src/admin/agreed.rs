@@ -13,13 +13,11 @@ use twostep_engine::client::Session;
 use twostep_engine::node::units;
 
 use super::repair_rate::RepairRate;
+use crate::founding::COMPRESSION_WARNING;
 
 pub const REPAIR_RATE: &str = "repair_rate";
 pub const COMPRESSION: &str = "compression";
 pub const OPERATION_LIMIT: &str = "operation_bytes_max";
-
-/// Admins and founders read this before they allow compression.
-pub const COMPRESSION_WARNING: &str = "followers, gateways and proof tools of release 0.4.0 and earlier will stop with an error at the first compressed batch";
 
 /// One setting with its value. Its text is `KEY = VALUE`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,7 +90,7 @@ impl Agreed {
         print_notice!("  {self}");
         match self {
             Agreed::Compression(true) => {
-                print_notice!("  WARNING: {COMPRESSION_WARNING}. Upgrade them first")
+                print_notice!("  WARNING: {COMPRESSION_WARNING}. Upgrade them first");
             }
             Agreed::Compression(false) => {
                 print_notice!("  batches that are compressed already stay compressed");

@@ -52,7 +52,6 @@ use twostep_engine::types::NodeId;
 use twostep_net::Address;
 
 use self::agreed::Agreed;
-pub use self::agreed::COMPRESSION_WARNING;
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
 pub use self::control::who_controls;

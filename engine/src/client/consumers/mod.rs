@@ -20,8 +20,8 @@ pub use self::position::{ConsumerPosition, OrderEnds};
 use self::requests::{call, check_rule, check_version, in_time, read_state};
 use super::cursor::Cursor;
 use super::follow_error::FollowError;
+use super::offsets::offset_after;
 use super::pool::SessionPool;
-use super::streams::offsets::offset_after;
 use crate::execution::producers::wire::{Place, is_valid_name};
 use crate::execution::retention::wire::{
     ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest,

@@ -4,12 +4,13 @@
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::content::Content;
-use crate::execution::append_batch::{BatchHead, annex_header, write_members};
+use crate::execution::append_batch::{BatchHead, write_members};
 use crate::execution::append_keys::Key;
 use crate::execution::producers::wire::{NamedAppend, ProducerRequest};
 use crate::execution::records::PLAIN_RECORDS_MAX;
 use crate::execution::records::annex::Annex;
 use crate::execution::records::compression::compress;
+use crate::execution::records::members::annex_header;
 
 /// A shorter batch saves too few bytes for the time that it would wait.
 pub(crate) const COMPRESSED_BYTES_MIN: usize = 1 << 10;

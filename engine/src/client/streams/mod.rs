@@ -2,7 +2,5 @@
 
 pub(crate) mod ends;
 pub(crate) mod excerpt;
-pub(crate) mod offsets;
-mod search;
 pub(crate) mod start;
 pub(crate) mod time_search;

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use twostep_protocol::__private::Rule;
 
-use super::search::{Probe, Search, Side};
 use crate::client::consumers::requests::read_state;
 use crate::client::follow_error::FollowError;
 use crate::client::pool::SessionPool;
+use crate::client::search::{Probe, Search, Side};
 use crate::execution::notes::Note;
 use crate::execution::retention::wire::RetentionRequest;
 use crate::order::Learners;
@@ -89,7 +89,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::client::streams::search::PARTS;
+    use crate::client::search::PARTS;
     use crate::configuration::testing::cluster;
     use crate::configuration::{Admission, Configuration, Limits};
     use crate::order::messages::Content;

@@ -14,6 +14,7 @@ use super::ordered_append::{Guard, Marked, OrderedAppend, marked_requests};
 use super::senders::Sent;
 use crate::execution::meter::{Shares, weight};
 use crate::execution::producers::wire::Generation;
+use crate::execution::retention::weight::annex_bytes;
 use crate::execution::state_machine::StateMachine;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{ClientId, Decree, Timestamp};
@@ -145,6 +146,6 @@ impl<S: StateMachine> Executor<S> {
 fn weights_of(request: &Request<'_>, append: &OrderedAppend<'_>) -> (u64, u64) {
     let head = weight(request.operation) * u64::from(append.has_head());
     let annex = append.annex_request.map_or(0, weight);
-    let counted = append.annex.map_or(0, |annex| annex.counted_bytes());
+    let counted = append.annex.as_ref().map_or(0, annex_bytes);
     (append.counted_bytes(), head + annex - counted)
 }

@@ -15,6 +15,7 @@ use crate::execution::producers::wire::{
 use crate::execution::records::annex::Annex;
 use crate::execution::records::answer::Details;
 use crate::execution::records::compression::Compressed;
+use crate::execution::retention::weight::annex_bytes;
 use crate::execution::state_machine::Context;
 use crate::message::batch::{Batch, BundleView, Request, RequestKind};
 use crate::message::part::{Append, AppendFate, AppendReply};
@@ -162,7 +163,7 @@ impl<'a> OrderedAppend<'a> {
     /// What it counts for the retention and the quota.
     pub fn counted_bytes(&self) -> u64 {
         let members: u64 = self.members().iter().map(|bytes| weight(bytes)).sum();
-        members + self.annex.map_or(0, |annex| annex.counted_bytes())
+        members + self.annex.as_ref().map_or(0, annex_bytes)
     }
 
     pub fn checksum(&self) -> u128 {

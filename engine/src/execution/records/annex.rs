@@ -6,7 +6,6 @@
 //! ```
 
 use super::compression::Compressed;
-use crate::execution::retention::weight::OPERATION_BYTES;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{Seq, SessionId};
 
@@ -59,11 +58,6 @@ impl<'a> Annex<'a> {
             },
             stored,
         })
-    }
-
-    /// What it adds to the retention and the quota. A compressed batch counts as one operation.
-    pub fn counted_bytes(&self) -> u64 {
-        self.stored.len() as u64 + self.compressed.map_or(0, |_| OPERATION_BYTES)
     }
 
     /// All that precedes the stored bytes. Panics if the mark is too long.

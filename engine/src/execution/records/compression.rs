@@ -7,7 +7,7 @@ use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
 use super::RECORDS_MAX;
 use super::attributes;
-use crate::execution::append_batch::{BatchHead, take_member};
+use super::members::{MEMBER_BYTES, take_member};
 
 /// A batch unpacks to at most this many times its stored bytes, and so does a whole decree. A client
 /// pads a batch that shrinks further. So no client can use up a bound that others need.
@@ -38,7 +38,7 @@ impl<'a> Compressed<'a> {
         let number = |place: usize| u32::from_le_bytes(header.as_chunks().0[place]);
         let (count, content_bytes) = (number(0), number(1) as usize);
         let is_bounded = (1..=RECORDS_MAX).contains(&(count as usize))
-            && count as usize * BatchHead::MEMBER_BYTES <= content_bytes
+            && count as usize * MEMBER_BYTES <= content_bytes
             && content_bytes <= EXPANSION_MAX * stored.len();
         is_bounded.then_some(Compressed {
             count,

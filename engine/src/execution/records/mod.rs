@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `record` | the types that programs use |
 //! | `attributes` | the bytes of keys, headers and null values |
+//! | `members` | the bytes of operations in a call or a block |
 //! | `annex` | the request behind an append that carries them |
 //! | `compression` | the LZ4 block of a compressed batch |
 //! | `answer` | what the answer to an append says beside its place |
@@ -13,6 +14,7 @@ pub(crate) mod annex;
 pub(crate) mod answer;
 pub(crate) mod attributes;
 pub(crate) mod compression;
+pub(crate) mod members;
 pub(crate) mod record;
 
 /// The most operations of one append.

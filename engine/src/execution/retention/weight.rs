@@ -35,6 +35,11 @@ pub(crate) struct Tally {
     pub bytes: u64,
 }
 
+/// What an annex adds to the retention and the quota. A compressed batch counts as one operation.
+pub(crate) fn annex_bytes(annex: &Annex<'_>) -> u64 {
+    annex.stored.len() as u64 + annex.compressed.map_or(0, |_| OPERATION_BYTES)
+}
+
 impl Tally {
     /// This many requests end with exactly these operations.
     #[inline]
@@ -52,7 +57,7 @@ impl Tally {
     pub fn add_annex(&mut self, annex: &Annex<'_>) {
         self.requests += 1;
         self.indexes += annex.compressed.map_or(1, |it| it.count);
-        self.bytes += annex.counted_bytes();
+        self.bytes += annex_bytes(annex);
         if let Some(compressed) = annex.compressed {
             self.operations += u64::from(compressed.count);
             self.end = self.indexes;

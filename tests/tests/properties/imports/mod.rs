@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 41] = [
+const HOSTS: [&str; 42] = [
     "__private.rs",
     "node",
     "discovery",
@@ -49,6 +49,7 @@ const HOSTS: [&str; 41] = [
     "client/pool.rs",
     "client/fates.rs",
     "client/pipelines.rs",
+    "client/compressor.rs",
     "client/producer",
     "store/key_value/disk",
     "store/recipes",

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 
-use crate::client::follow_error::FollowError;
+use super::follow_error::FollowError;
 use crate::equal_answers::EqualAnswers;
 use crate::order::Learners;
 use crate::order::messages::{Answer, Content};

@@ -3,11 +3,11 @@
 use thiserror::Error;
 use twostep_protocol::__private::Rule;
 
+use super::cursor::Cursor;
+use super::facade::Client;
+use super::follow_error::FollowError;
+use super::follower::{Follower, StreamStart};
 use super::search::{Probe, Search, Side, agreed};
-use crate::client::cursor::Cursor;
-use crate::client::facade::Client;
-use crate::client::follow_error::FollowError;
-use crate::client::follower::{Follower, StreamStart};
 use crate::execution::offsets::OffsetAfter;
 use crate::order::inquiry::Inquiry;
 use crate::order::messages::Answer;
