@@ -64,6 +64,7 @@ fn details_are_the_same_in_the_tail_in_history_and_in_pages() {
         let mut expected = plain;
         assert_eq!(expected.as_object().unwrap().len(), 6);
         expected["ends_batch"] = [1, 2, 4, 7, 10, 13, 16].contains(&at).into();
+        expected["offset"] = at.to_string().into();
         let next = all.get(at + 1);
         expected["ends_decree"] = next.is_none_or(|it| it["decree"] != one["decree"]).into();
         if at < 3 {

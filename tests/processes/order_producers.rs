@@ -408,7 +408,7 @@ fn bad_input_names_its_cause_and_changes_nothing() {
     refused(&ask(port, "POST /p", "tea"), 400, "no body");
     refused(&ask(port, &holder.line("batch", 0), "tea"), 400, "line 1");
     refused(&holder.batch(0, &[]), 400, "at least one");
-    refused(&holder.batch(0, &vec![""; 10_001]), 413, "10,000");
+    refused(&holder.batch(0, &vec![""; 10_485]), 413, "25 for each");
     let large = "x".repeat(262_072);
     refused(&holder.append(0, &large), 413, "262071 bytes");
     refused(&holder.batch(0, &[&large]), 413, "262096 bytes");

@@ -184,7 +184,9 @@ fn offsets_begin_with_version_5_and_no_restore_gives_one_out_twice() {
     change(&old, "set version=5");
     administer(&old, 0, "set compression=on").ok();
     // The cluster of the backup may have switched, too, and given out the offsets from 0 on.
+    let ends = within(pool.order_ends()).unwrap();
     let first = append(&pool, 0..20);
+    assert_eq!([ends.oldest_offset(), ends.next_offset()], [Some(first); 2]);
     assert!(first > 1 << 54);
     assert_eq!(take(&mut follower, 1)[0].offset, Some(first));
     let saved = old.dir.path().join("saved");

@@ -352,8 +352,12 @@ impl RestoreFlags {
             );
             return OldClients::Dropped;
         }
+        let kept = match self.new_order {
+            true => "rights and producers",
+            false => "rights, producers, keys and consumers",
+        };
         print_notice!(
-            "The old clients keep their rights, producers, keys and consumers. Move each one over with `twostep join DIR --cluster FILE` and the new cluster.toml. With a new client, a producer would append its operations again."
+            "The old clients keep their {kept}. Move each one over with `twostep join DIR --cluster FILE` and the new cluster.toml. With a new client, a producer would append its operations again."
         );
         OldClients::Kept
     }

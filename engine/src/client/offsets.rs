@@ -168,8 +168,8 @@ impl Client {
     }
 }
 
-/// The offset of the first operation after this cursor, which the order must have reached. None if that
-/// is from before protocol version 5, or gone.
+/// The first offset after this cursor, which the order must have reached. None before protocol version 5,
+/// and if the operation is gone.
 ///
 /// # Errors
 /// [`FollowError`].
@@ -178,7 +178,9 @@ pub async fn offset_after(client: &Client, cursor: Cursor) -> Result<Option<u64>
         return Ok(None);
     }
     let found = client.offset_after(cursor.decree, cursor.index).await?;
-    Ok(found.and_then(|it| it.offset))
+    Ok(found.and_then(|OffsetAfter { offset, scale }| {
+        offset.or_else(|| (cursor.decree.0 < scale.since).then(|| scale.across(0)))
+    }))
 }
 
 /// Reads `offset:N`, as users name an offset in place of a cursor.

@@ -152,8 +152,8 @@ impl OrderEnds {
         self.newest
     }
 
-    /// The offset that follows [`oldest`](Self::oldest). None while decrees from before protocol
-    /// version 5 are kept.
+    /// The first offset after [`oldest`](Self::oldest). None before protocol version 5, and if the
+    /// retention has just passed that cursor.
     pub fn oldest_offset(&self) -> Option<u64> {
         self.oldest_offset
     }
