@@ -224,7 +224,12 @@ impl Follower<'_> {
     pub async fn next_records(&mut self) -> Result<Vec<OrderedRecord>, FollowError> {
         loop {
             let records = match self.pages {
-                Some(_) => Vec::from_iter(self.next().await?.iter().map(|it| record_of(it.into()))),
+                Some(_) => Vec::from_iter(
+                    self.next()
+                        .await?
+                        .iter()
+                        .map(|it| record_of(Entry::plain(it))),
+                ),
                 None => {
                     let parts = self.read_parts().await?;
                     parts

@@ -64,9 +64,9 @@ struct Call<'a> {
     attributes: AttributeList<'a>,
 }
 
-impl<'a> From<&'a OrderedOperation> for Entry<'a> {
+impl<'a> Entry<'a> {
     /// For a page of protocol version 1, which knows no batches.
-    fn from(one: &'a OrderedOperation) -> Entry<'a> {
+    pub(crate) fn plain(one: &'a OrderedOperation) -> Entry<'a> {
         Entry {
             decree: one.decree,
             index: one.index,

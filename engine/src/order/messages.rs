@@ -126,7 +126,7 @@ impl Question {
 
     /// The question for digests of a reader that can read compressed batches. Learners do not use the
     /// `bytes_max` of this topic, and readers of earlier releases name the largest one.
-    pub fn for_digests(decree: u64) -> Question {
+    pub(crate) fn for_digests(decree: u64) -> Question {
         Question {
             bytes_max: PIECE_BYTES_MAX - 1,
             ..Question::about(Topic::Digests, decree)

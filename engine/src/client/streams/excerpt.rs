@@ -36,7 +36,7 @@ impl Excerpt {
     pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> + Send {
         let paged = self.page.iter().enumerate().map(|(at, one)| Entry {
             ends_decree: one.decree < self.page.get(at + 1).map_or(self.next, |it| it.decree),
-            ..one.into()
+            ..Entry::plain(one)
         });
         let whole = self.decrees.iter().flat_map(Unpacked::entries);
         whole.chain(paged)
