@@ -76,6 +76,7 @@ RUN_BY = {
     "docs/abci.md#Skip a block": "test_abci.py",
     "deploy/README.md#The image": "../deploy/source_image.py",
     "deploy/README.md#An admin's pod": "../deploy/manifests.py",
+    "deploy/README.md#The retention": "../deploy/manifests.py",
     "deploy/README.md#A backup": "../deploy/manifests.py",
     "deploy/README.md#Replace a node": "../deploy/manifests.py",
     # In the manual of 0.2.0.
