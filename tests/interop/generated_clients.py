@@ -1,20 +1,23 @@
 """Generates clients for Java and Python from a gateway's /openapi.json, with the generators' defaults.
 
 Each program in generator_users/ appends with one client, in all four ways. It then reads the order in pages of four,
-and prints each operation. That must equal the gateway's stream. This needs `twostep`, `java` and `mvn` in PATH.
+and prints each operation. That must equal the gateway's stream. The programs of release 0.4.0 do the same, with
+clients from the description of that release. This needs `twostep`, `java` and `mvn` in PATH.
 """
 
 import argparse
 import base64
+import itertools
 import json
 import os
 import subprocess
 import time
 from pathlib import Path
 
-from support import HERE, Cluster, eventually, get
+from support import COMMITS, HERE, ROOT, Cluster, eventually, get
 
 USERS = HERE / "generator_users"
+DESCRIPTION = ROOT / "adapters/src/order/openapi.json"
 OPERATIONS = [b"\x00\xfftea", b"milk", b"sugar"] * 2
 FIELDS = "cursor decree index time_ns operation_base64 ends_batch producer sequence".split()
 Command = list[str | Path]
@@ -36,17 +39,17 @@ def java(tools: Path, folder: Path) -> Command:
     maven: Command = ["mvn", "-q", "-B", f"-Dmaven.repo.local={tools}/maven", "-Dmdep.outputFile=classpath"]
     run([*maven, "compile", "dependency:build-classpath"], folder / "client")
     libraries = (folder / "client/classpath").read_text()
-    return ["java", "-cp", f"client/target/classes:{libraries}", USERS / "WithOpenapiGenerator.java"]
+    return ["java", "-cp", f"client/target/classes:{libraries}", "WithOpenapiGenerator.java"]
 
 
 def python(tools: Path, folder: Path) -> Command:
     generate("python", tools, folder)
-    return [tools / "bin/python", USERS / "with_openapi_generator.py"]
+    return [tools / "bin/python", "with_openapi_generator.py"]
 
 
 def openapi_python_client(tools: Path, folder: Path) -> Command:
     run([tools / "bin/openapi-python-client", "generate", "--path", "openapi.json", "--output-path", "client"], folder)
-    return [tools / "bin/python", USERS / "with_openapi_python_client.py"]
+    return [tools / "bin/python", "with_openapi_python_client.py"]
 
 
 def check(cluster: Cluster, user: Command) -> None:
@@ -63,18 +66,28 @@ def start(cluster: Cluster) -> None:
     cluster.start_nodes()
     cluster.start_gateway()
     eventually("the gateway is ready", lambda: get(cluster.http_port, "/readyz")[0] == 200)
-    (cluster.path / "openapi.json").write_text(get(cluster.http_port, "/openapi.json")[1])
+
+
+def copy_files(cluster: Cluster, release: str | None) -> None:
+    """The description and the programs: today's, or those of a release."""
+    for file in DESCRIPTION, *(user for user in USERS.iterdir() if user.is_file()):
+        if release:
+            text = run(["git", "show", f"{COMMITS[release]}:{file.relative_to(ROOT)}"], ROOT)
+        else:
+            text = get(cluster.http_port, "/openapi.json")[1] if file == DESCRIPTION else file.read_text()
+        (cluster.path / file.name).write_text(text)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tools", type=Path, help="the folder that install-generators has filled")
     tools = parser.parse_args().tools.resolve()
-    for build in openapi_python_client, python, java:
+    for release, build in itertools.product([None, "0.4.0"], [openapi_python_client, python, java]):
         with Cluster("--order") as cluster:
             start(cluster)
+            copy_files(cluster, release)
             check(cluster, build(tools, cluster.path))
-        print(f"{build.__name__}: the generated client appends and reads", flush=True)
+        print(f"{build.__name__}, {release or 'today'}: the generated client appends and reads", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 //! What a replica needs of `/order`: details, pages, a start by time, and the end of the order.
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -86,6 +87,65 @@ fn details_are_the_same_in_the_tail_in_history_and_in_pages() {
     for query in ["details=yes", "progress=1", "from=2026-12-24"] {
         assert_eq!(page(port, query)["status"], 400, "{query}");
     }
+}
+
+#[test]
+fn a_java_client_from_the_description_of_0_4_0_gets_no_later_field() {
+    let mut testnet = Testnet::running(4, "--order");
+    let (_, port) = gateway(&mut testnet);
+    let ask_old = |line: &str, body: &str| -> Value {
+        let agent = "user-agent: OpenAPI-Generator/0.4.0/java\r\n";
+        let (status, text) = request(port, line, agent, body.as_bytes()).unwrap();
+        assert_eq!(status, 200, "{line}: {text}");
+        text.parse().unwrap()
+    };
+    let has_only = |answer: &Value, names: &str| {
+        let found = answer.as_object().unwrap().keys().map(String::as_str);
+        assert_eq!(BTreeSet::from_iter(found), names.split(' ').collect());
+    };
+    let record = r#"{"key_base64":"aw==","is_null":true,"operation_base64":"","record_headers":[{"name":"h","value_base64":null}]}"#;
+    let single = "decree index cursor reply_base64 repeat";
+    let batch = "count first last repeat";
+    let name = "POST /order/producers/till";
+    let opened = ask_old(name, "");
+    let generation = opened["generation"].as_str().unwrap();
+    for (route, sequence, fields) in [("batch", 0, batch), ("append", 1, single)] {
+        let query = format!("generation={generation}&sequence={sequence}&mark_base64=bQ");
+        let answer = ask_old(&format!("{name}/{route}?{query}"), record);
+        has_only(&answer, &format!("{fields} next"));
+    }
+    has_only(&ask_old(name, ""), "generation next");
+    assert_eq!(ask(port, name, "")["mark_base64"], "bQ==");
+    has_only(&ask_old("POST /order", "a"), single);
+    has_only(&ask_old("POST /order/batch", record), batch);
+
+    let plain = "cursor decree index client time_ns operation_base64";
+    has_only(&ask_old("GET /order/page", "")["operations"][0], plain);
+    has_only(
+        &ask_old("GET /order/page?details=1", "")["operations"][0],
+        &format!("{plain} ends_batch ends_decree producer sequence"),
+    );
+    ask_old("PUT /order/consumers/billing", r#"{"cursor":"offset:1"}"#);
+    has_only(
+        &ask_old("GET /order/consumers", "")["consumers"][0],
+        "client name cursor lag_decrees lag_seconds held_bytes is_overrun is_diverged digest digest_cursor",
+    );
+}
+
+/// Otherwise a generated client for Java would throw at a field of a later release.
+#[test]
+fn the_description_allows_further_fields_wherever_it_does_not_forbid_them() {
+    fn undecided<'a>(name: &'a str, schema: &'a Value) -> Vec<&'a str> {
+        let is_undecided =
+            schema["type"] == "object" && schema.get("additionalProperties").is_none();
+        let inner = schema.as_object().into_iter().flatten();
+        let inner = inner.flat_map(|(name, value)| undecided(name, value));
+        inner.chain(is_undecided.then_some(name)).collect()
+    }
+    let description = include_str!("../../adapters/src/order/openapi.json");
+    let description: Value = description.parse().unwrap();
+    let only_in_requests = ["Batch", "BatchOperation"];
+    assert_eq!(undecided("", &description), only_in_requests);
 }
 
 #[test]

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::header::ORIGIN;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::StreamExt;
@@ -19,6 +18,7 @@ use twostep_engine::__private::records::RECORDS_MAX;
 use twostep_engine::{AppendError, BatchError, Cursor, Record};
 
 use super::batch_lines::records;
+use super::edition::Edition;
 use super::failure::Failure;
 use super::problem::{IDEMPOTENCY_KEY, Problem, check_plain_body};
 use super::shared::Order;
@@ -93,15 +93,7 @@ pub(crate) async fn append_one(
     exchange: Option<&Exchange>,
 ) -> Response {
     match append_body(order, headers, body, exchange).await {
-        Ok(place) => {
-            let json = serde_json::to_vec(&place).expect("a place has no map");
-            let mut response = Response::new(json.into());
-            response.headers_mut().insert(
-                CONTENT_TYPE,
-                const { HeaderValue::from_static("application/json") },
-            );
-            response
-        }
+        Ok(place) => Edition::of(headers).respond(&place),
         Err(failure) => failure.of_keyed_append(headers).into_response(),
     }
 }
@@ -109,7 +101,7 @@ pub(crate) async fn append_one(
 pub(super) async fn append_batch(
     State(order): State<Arc<Order>>,
     request: Request,
-) -> Result<Json<Places>, Failure> {
+) -> Result<Response, Failure> {
     let (head, body) = request.into_parts();
     let appended = append_lines(&order, &head, body).await;
     appended.map_err(|failure| failure.of_keyed_append(&head.headers))
@@ -138,7 +130,7 @@ async fn append_body(
     })
 }
 
-async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Failure> {
+async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Response, Failure> {
     let (key, bytes_max) = (key(&head.headers)?, order.sessions.batch_bytes_max());
     let records = read_batch(body, bytes_max).await?;
     let began = Instant::now();
@@ -156,7 +148,7 @@ async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Pl
         records.len(),
         appended.is_repeat,
     );
-    Ok(Json(places))
+    Ok(Edition::of(&head.headers).respond(&places))
 }
 
 /// None if a program serves these routes with a server of its own.

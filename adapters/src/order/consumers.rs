@@ -19,6 +19,7 @@ use twostep_engine::__private::streams::{offset_after, parse_offset};
 use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
 
 use super::appending::{check_write, pass_on, read};
+use super::edition::Edition;
 use super::listing::Listing;
 use super::problem::Problem;
 use super::producers::target::{check_no_parameters, name_in_path};
@@ -107,10 +108,11 @@ async fn in_time<T>(order: &Order, read: impl Future<Output = T>) -> Result<T, P
 async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Listing, Failure> {
     check_no_parameters(&request.uri)?;
     let _turn = order.turn_for_large_read().await?;
+    let edition = Edition::of(&request.headers);
     let mut listing = Listing::new("consumers", &request);
     let mut pages = ConsumerPages::begin(&order.sessions).await?;
     while let Some(page) = pages.next().await? {
-        listing.extend(page.iter().map(consumer_json))?;
+        listing.extend(page.iter().map(|one| edition.trim(consumer_json(one))))?;
     }
     Ok(listing)
 }

@@ -11,6 +11,7 @@
 mod appending;
 mod batch_lines;
 pub(crate) mod consumers;
+mod edition;
 mod ends;
 mod failure;
 mod lease;

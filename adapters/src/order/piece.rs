@@ -13,7 +13,7 @@ use super::slice::{Fields, Layout, Slice, render};
 pub(super) struct Piece {
     pub excerpt: Excerpt,
     /// By `Fields`. Without one, each stream renders its own slices, one at a time.
-    texts: [Option<Vec<Slice>>; 2],
+    texts: [Option<Vec<Slice>>; Fields::ALL.len()],
     bytes: usize,
     pub last_operation: Option<Place>,
     /// No operation up to here is missing behind it.
@@ -29,7 +29,7 @@ impl Piece {
         Ok(Piece {
             bytes: size_of::<Piece>() + excerpt.bytes(),
             excerpt,
-            texts: [None, None],
+            texts: Default::default(),
             last_operation,
             end: Place::behind(passed(follower)).max(last_operation.unwrap_or_default()),
         })

@@ -52,7 +52,7 @@ pub(super) struct Pieces {
     bytes: usize,
     bytes_max: usize,
     /// Each stream holds the one for its `Fields`.
-    demands: [Arc<()>; 2],
+    demands: [Arc<()>; Fields::ALL.len()],
     last_operation: Option<Place>,
     /// The foremost stream has all operations up to here.
     foremost: watch::Sender<Place>,
@@ -252,7 +252,7 @@ async fn read_pieces(
     let mut pause = TailPause::new(pieces.borrow().foremost.subscribe());
     loop {
         let mut piece = Piece::read(&mut follower).await?;
-        for fields in [Fields::Plain, Fields::Details] {
+        for fields in Fields::ALL {
             if pieces.borrow().is_demanded(fields) {
                 piece.share_text(client, names, fields, bytes_max / 2);
             }

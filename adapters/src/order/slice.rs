@@ -24,15 +24,21 @@ const LINE_END: &[u8] = b"\"}\n";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fields {
     Plain,
-    /// Also the ends of batches and decrees, the client's member and label, the producer, the offset,
-    /// the key, the headers and a null value.
+    /// Also the ends of batches and decrees, and the producer: the details of the strict edition.
+    Origins,
+    /// Also the client's member and label, the offset, the key, the headers and a null value.
     Details,
+}
+
+impl Fields {
+    pub const ALL: [Fields; 3] = [Fields::Plain, Fields::Origins, Fields::Details];
 }
 
 /// What a line shows beyond its operation.
 #[derive(Clone)]
 pub(super) enum Layout {
     Plain,
+    Origins,
     Details(Arc<Names>),
 }
 
@@ -40,6 +46,7 @@ impl Layout {
     pub fn of(fields: Fields, names: &NameCache) -> Layout {
         match fields {
             Fields::Plain => Layout::Plain,
+            Fields::Origins => Layout::Origins,
             Fields::Details => Layout::Details(names.get()),
         }
     }
@@ -188,9 +195,16 @@ fn write_head(
         out,
         r#"{{"cursor":"{cursor}","decree":{decree},"index":{index},"client":"{sender:032x}","time_ns":{time}"#
     )?;
-    if let Layout::Details(names) = layout {
+    if !matches!(layout, Layout::Plain) {
         let (batch, decree) = (one.ends_batch, one.ends_decree);
         write!(out, r#","ends_batch":{batch},"ends_decree":{decree}"#)?;
+        if let Some((name, sequence)) = one.producer {
+            out.write_all(br#","producer":"#)?;
+            serde_json::to_writer(&mut *out, name)?;
+            write!(out, r#","sequence":{sequence}"#)?;
+        }
+    }
+    if let Layout::Details(names) = layout {
         if let Some(offset) = one.offset {
             write!(out, r#","offset":"{offset}""#)?;
         }
@@ -201,11 +215,6 @@ fn write_head(
                 out.write_all(br#","label":"#)?;
                 serde_json::to_writer(&mut *out, label)?;
             }
-        }
-        if let Some((name, sequence)) = one.producer {
-            out.write_all(br#","producer":"#)?;
-            serde_json::to_writer(&mut *out, name)?;
-            write!(out, r#","sequence":{sequence}"#)?;
         }
         let attributes = one.attributes;
         write_attribute_fields(

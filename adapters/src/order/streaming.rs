@@ -15,6 +15,7 @@ use tokio::time::timeout_at;
 use twostep_engine::__private::Admission;
 use twostep_engine::Cursor;
 
+use super::edition::Edition;
 use super::outlet::{Outlet, last_line};
 use super::position_events::PositionEvents;
 use super::problem::Problem;
@@ -53,8 +54,9 @@ pub(super) async fn page(
     Query(parameters): Query<Vec<(String, String)>>,
     exchange: Option<Extension<Exchange>>,
     admission: Option<Extension<Admission>>,
+    headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let wish = Wish::of_page(&parameters)?;
+    let wish = Wish::of_page(&parameters, Edition::of(&headers))?;
     begin(
         order,
         wish,

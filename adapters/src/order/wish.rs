@@ -8,6 +8,7 @@ use chrono::DateTime;
 use twostep_engine::__private::streams::{is_at_end, parse_offset};
 use twostep_engine::{Cursor, Decree, StreamStart, Timestamp};
 
+use super::edition::Edition;
 use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::slice::Fields;
@@ -82,7 +83,7 @@ impl Wish {
         Ok(wish)
     }
 
-    pub fn of_page(parameters: &[(String, String)]) -> Result<Wish, Problem> {
+    pub fn of_page(parameters: &[(String, String)], edition: Edition) -> Result<Wish, Problem> {
         let mut wish = Wish {
             from: Bound::At(StreamStart::Oldest),
             until: Some(Bound::At(StreamStart::Newest)),
@@ -94,6 +95,9 @@ impl Wish {
             is_resumed: false,
         };
         wish.set_all(parameters, None)?;
+        if (edition, wish.fields) == (Edition::Strict, Fields::Details) {
+            wish.fields = Fields::Origins;
+        }
         Ok(wish)
     }
 

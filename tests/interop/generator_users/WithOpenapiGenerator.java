@@ -21,11 +21,13 @@ public class WithOpenapiGenerator {
 
         expect(false, api.append("k", tea).getRepeat());
         expect(true, api.append("k", tea).getRepeat());
+        expect("0", api.append("k", tea).getOffset());
         expect(2, api.appendBatch(batch, null).getCount().intValue());
         String generation = api.openProducer("till/1").getGeneration();
         expect(null, api.showProducer("till/1").getCursor());
-        expect(1L, api.appendNamed("till/1", generation, 0L, tea).getNext());
-        expect(3L, api.appendNamedBatch("till/1", generation, 1L, batch).getNext());
+        expect(1L, api.appendNamed("till/1", generation, 0L, null, tea).getNext());
+        expect(3L, api.appendNamedBatch("till/1", generation, 1L, batch, "bWFyaw==").getNext());
+        expect("bWFyaw==", api.openProducer("till/1").getMarkBase64());
 
         Page page = api.readPage("oldest", null, 4L, 1);
         while (!page.getOperations().isEmpty()) {

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::Method;
 use axum::http::request::Parts;
+use axum::response::Response;
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -21,6 +22,7 @@ use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 
 use self::target::{Name, append_head, check_no_parameters};
 use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
+use super::edition::Edition;
 use super::failure::Failure;
 use super::listing::Listing;
 use super::problem::{IDEMPOTENCY_KEY, Problem};
@@ -117,7 +119,7 @@ async fn open(
     if !opened.opening.mark.is_empty() {
         answer["mark_base64"] = BASE64_STANDARD.encode(opened.opening.mark).into();
     }
-    Ok(Json(answer))
+    Ok(Json(Edition::of(&request.headers).trim(answer)))
 }
 
 /// The answer has the state from a read just before. Only the deletion tells whether the name existed.
@@ -145,7 +147,7 @@ async fn append(
     Name(name): Name,
     request: Parts,
     body: Body,
-) -> Result<Json<WithNext<Place>>, Failure> {
+) -> Result<Response, Failure> {
     let appended = async {
         check_headers(&request)?;
         let (head, mark) = append_head(&name, &request.uri, Form::Single)?;
@@ -160,7 +162,7 @@ async fn append(
             repeat: produced.is_repeat,
             ..Place::new(produced.first, produced.offset, produced.reply)
         };
-        Ok(Json(WithNext {
+        Ok(Edition::of(&request.headers).respond(&WithNext {
             answer,
             next: produced.next,
         }))
@@ -173,7 +175,7 @@ async fn append_batch(
     Name(name): Name,
     request: Parts,
     body: Body,
-) -> Result<Json<WithNext<Places>>, Failure> {
+) -> Result<Response, Failure> {
     let appended = async {
         check_headers(&request)?;
         let (head, mark) = append_head(&name, &request.uri, Form::Batch)?;
@@ -189,7 +191,7 @@ async fn append_batch(
             records.len(),
             produced.is_repeat,
         );
-        Ok(Json(WithNext {
+        Ok(Edition::of(&request.headers).respond(&WithNext {
             answer,
             next: produced.next,
         }))
