@@ -233,6 +233,8 @@ class Routes(unittest.TestCase):
             checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,unsupported_method"
             command = [f"{os.environ['INTEROP']}/schemathesis/bin/schemathesis", "run", f"{cluster.url}/openapi.json", "--seed", "1"]
             command += ["--checks", checks, "--max-examples", "50", "--header", "Authorization: Bearer s3cret"]
+            # An append behind a gap waits for the gateway's timeout of 30 s before it is refused.
+            command += ["--request-timeout", "60"]
             done = subprocess.run(command, cwd=cluster.path, capture_output=True, text=True, timeout=600)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
