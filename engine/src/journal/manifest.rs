@@ -63,15 +63,15 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Whether one of the two places holds neither an entry nor zeros.
-    pub(super) fn has_damaged_entry(folder: &dyn Folder, owner: Owner) -> bool {
+    /// The offset of a place that holds neither an entry nor zeros.
+    pub(super) fn damaged_entry(folder: &dyn Folder, owner: Owner) -> Option<usize> {
         let mut bytes = Vec::new();
         let is_damaged = |bytes: &[u8], place| {
             let sector = &bytes[offset(place)..][..SECTOR_BYTES];
             read(bytes, 0, place).is_none() && sector[..64].iter().any(|byte| *byte != 0)
         };
-        segment::read(folder, owner, MANIFEST, &mut bytes).is_ok()
-            && (0..2).any(|place| is_damaged(&bytes, place))
+        segment::read(folder, owner, MANIFEST, &mut bytes).ok()?;
+        (0..2).find(|place| is_damaged(&bytes, *place)).map(offset)
     }
 
     /// Whether the device lacks a sound manifest of a journal that has entries.

@@ -122,9 +122,18 @@ pub(super) fn scan_for(
         path: folder.path().join(file_name(number)),
     };
     // The newer entry of the manifest, which is damaged, may have let the oldest segments go.
-    let lacks_oldest = *first > named.oldest;
-    if lacks_oldest && !(tolerance.is_some() && Manifest::has_damaged_entry(folder, owner)) {
-        return Err(missing(named.oldest));
+    let mut lost_front = None;
+    if *first > named.oldest {
+        let offset = Manifest::damaged_entry(folder, owner).ok_or_else(|| missing(named.oldest))?;
+        let what = format!(
+            "an entry does not match its check, and the other one names {}, which is gone",
+            file_name(named.oldest)
+        );
+        let error = segment::damaged(folder, MANIFEST, offset, what);
+        if tolerance.is_none() {
+            return Err(error);
+        }
+        lost_front = Some(error);
     }
     if *last < named.newest {
         return Err(missing(named.newest));
@@ -140,8 +149,10 @@ pub(super) fn scan_for(
     let numbers = &numbers[skipped.segments.len()..];
     let mut scan = Scan::new(folder, places, resumption);
     scan.damage = tolerance.map(Damage::new);
-    if lacks_oldest && skipped.segments.is_empty() {
-        scan.lose(None, missing(named.oldest))?;
+    if let Some(error) = lost_front
+        && skipped.segments.is_empty()
+    {
+        scan.lose(None, error)?;
     }
     let mut spare = None;
     let mut cut = None;

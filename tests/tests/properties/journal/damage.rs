@@ -8,7 +8,9 @@ use twostep_engine::disk::folder::Folder;
 use twostep_engine::disk::memory::MemoryFolder;
 use twostep_engine::journal::appender::Appender;
 use twostep_engine::journal::format::{ENTRY_HEADER_BYTES, write_entry};
+use twostep_engine::journal::segment::file_name;
 use twostep_engine::journal::{Journal, JournalError};
+use twostep_engine::types::Decree;
 
 use crate::journal::samples::{
     BEGINNINGS, SEGMENT_BYTES, create, end, files, open, read, records, remove_parity, shape, store,
@@ -142,6 +144,27 @@ fn the_oldest_and_the_newest_segment_may_not_be_missing() {
     }
     folder.remove("segment-0000000004").unwrap();
     read(&folder).expect("it was never used");
+}
+
+#[test]
+fn a_damaged_manifest_is_named_if_its_other_entry_needs_a_pruned_segment() {
+    let folder = three_segments();
+    let mut appender = open(&folder).unwrap().unwrap().into_appender().0;
+    let mut before = Vec::new();
+    folder.damage("manifest", |bytes| before.clone_from(bytes));
+    assert!(appender.prune(Decree(u64::from(u32::MAX))));
+    appender.commit().unwrap();
+    for old in appender.retire() {
+        folder.remove(&file_name(old.number)).unwrap();
+    }
+    read(&folder.copy()).expect("it is sound");
+    folder.damage("manifest", |bytes| {
+        let newer = (0..bytes.len()).rfind(|at| bytes[*at] != before[*at]);
+        bytes[newer.expect("the manifest names the prune")] ^= 0x10;
+    });
+    let error = read(&folder).expect_err("votes may be lost").to_string();
+    assert!(error.starts_with("memory/manifest: damaged"), "{error}");
+    assert!(error.contains("names segment-0000000001"), "{error}");
 }
 
 #[test]
