@@ -188,6 +188,18 @@ pub(crate) fn replace_shared(folder: &Path, name: &str, bytes: &[u8]) -> io::Res
     replace_with(&*DiskFolder::open(folder)?, name, bytes, create)
 }
 
+/// The same where several processes may write at once. Each has an unfinished file of its own.
+pub(crate) fn replace_concurrently(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let mut writer = [0; 8];
+    crate::platform::fill_random(&mut writer).map_err(io::Error::other)?;
+    let unfinished = format!("{name}.{}.new", hex::encode(writer));
+    let file = open(&folder.join(&unfinished), Access::CreateShared)?;
+    let folder = DiskFolder::open(folder)?;
+    finish(&*folder, &*file, (&unfinished, name), bytes).inspect_err(|_| {
+        let _ = folder.remove_if_present(&unfinished);
+    })
+}
+
 fn replace_with(
     folder: &dyn Folder,
     name: &str,
@@ -196,9 +208,17 @@ fn replace_with(
 ) -> io::Result<()> {
     let unfinished = format!("{name}.new");
     folder.remove_if_present(&unfinished)?;
-    let file = create(&unfinished)?;
+    finish(folder, &*create(&unfinished)?, (&unfinished, name), bytes)
+}
+
+fn finish(
+    folder: &dyn Folder,
+    file: &dyn File,
+    (unfinished, name): (&str, &str),
+    bytes: &[u8],
+) -> io::Result<()> {
     file.write_at(bytes, 0)?;
     file.sync()?;
-    folder.rename(&unfinished, name)?;
+    folder.rename(unfinished, name)?;
     folder.sync()
 }

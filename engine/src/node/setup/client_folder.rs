@@ -117,7 +117,7 @@ impl ClientFolder {
             let clients = Arc::clone(self.cluster.configuration.clients());
             let next = self.cluster.succeed(birth, clients);
             let next = next.map_err(|why| FileError::whole(&self.cluster.path, why))?;
-            self.epochs.add(birth.clone())?;
+            self.epochs.add_concurrently(birth.clone())?;
             self.cluster = next;
         }
         Ok(())

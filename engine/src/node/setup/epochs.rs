@@ -19,7 +19,7 @@ use twostep_protocol::certificates::prove_birth;
 
 use super::cluster::ClusterFile;
 use super::file::FileError;
-use super::folder::{self, FolderError, cannot};
+use super::folder::{FolderError, cannot};
 use crate::client::epochs::addresses;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Successor};
@@ -106,11 +106,25 @@ impl Epochs {
 
     /// Keeps the end of the present epoch. It is on disk when this returns.
     pub fn add(&mut self, birth: Birth) -> Result<(), FolderError> {
+        self.add_with(birth, file_system::replace_shared)
+    }
+
+    /// The same in a client's folder, which several processes may use at once.
+    pub fn add_concurrently(&mut self, birth: Birth) -> Result<(), FolderError> {
+        self.add_with(birth, file_system::replace_concurrently)
+    }
+
+    fn add_with(
+        &mut self,
+        birth: Birth,
+        replace: fn(&Path, &str, &[u8]) -> io::Result<()>,
+    ) -> Result<(), FolderError> {
         let folder = self.folder_of(self.births.len() + 1);
         let made = file_system::create_folder_all(&folder)
             .and_then(|()| file_system::sync_folder(&self.folder));
         made.map_err(cannot(&folder, "make"))?;
-        folder::write_atomically(&folder, BIRTH_FILE, &encode_birth(&birth))?;
+        replace(&folder, BIRTH_FILE, &encode_birth(&birth))
+            .map_err(cannot(&folder.join(BIRTH_FILE), "write"))?;
         self.births.push(birth);
         Ok(())
     }
@@ -225,11 +239,12 @@ mod tests {
     use super::*;
     use crate::configuration::testing::cluster;
     use crate::configuration::{Admission, Limits};
+    use crate::disk::folder::{DiskFolder, Folder};
     use crate::message::{Certificate, CheckpointSignature, NextEpoch};
     use crate::types::{Decree, Digest, Epoch};
 
-    /// Whether a start accepts a birth without signatures, after `change` has altered it.
-    fn accepts_unsigned(model: FaultModel, change: fn(&mut Birth)) -> bool {
+    /// A first epoch, and its end without signatures.
+    fn unsigned_end(model: FaultModel) -> (ClusterFile, Birth) {
         let configuration = cluster(model, 1, Admission::Signed, Limits::default());
         let nodes = configuration.members().len();
         let addresses = Vec::from_iter((1..=nodes).map(|port| format!("127.0.0.1:{port}")));
@@ -241,7 +256,7 @@ mod tests {
             results: Digest::ZERO,
             signature: Signature([0; 64]),
         };
-        let mut birth = Birth {
+        let birth = Birth {
             epoch: Epoch(0),
             certificate: Certificate {
                 decree: end,
@@ -251,7 +266,6 @@ mod tests {
             },
             successor: next.successor,
         };
-        change(&mut birth);
         let first = ClusterFile {
             path: PathBuf::new(),
             configuration: Arc::new(configuration),
@@ -262,11 +276,43 @@ mod tests {
             misbehaviour: false,
             backup: None,
         };
+        (first, birth)
+    }
+
+    /// Whether a start accepts a birth without signatures, after `change` has altered it.
+    fn accepts_unsigned(model: FaultModel, change: fn(&mut Birth)) -> bool {
+        let (first, mut birth) = unsigned_end(model);
+        change(&mut birth);
         let epochs = Epochs {
             folder: PathBuf::new(),
             births: vec![birth],
         };
         epochs.verify(&[first]).is_ok()
+    }
+
+    #[test]
+    fn clients_that_share_a_folder_store_the_same_births_at_once() {
+        let (folder, (_, birth)) = (tempfile::tempdir().unwrap(), unsigned_end(FaultModel::Fab));
+        let start = std::sync::Barrier::new(4);
+        let client = || {
+            let mut epochs = Epochs {
+                folder: folder.path().to_owned(),
+                births: Vec::new(),
+            };
+            start.wait();
+            for _ in 0..20 {
+                epochs.add_concurrently(birth.clone()).unwrap();
+                let stored = file_system::read(&epochs.newest().join(BIRTH_FILE));
+                assert_eq!(stored.unwrap(), encode_birth(&birth));
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(client);
+            }
+        });
+        let files = DiskFolder::open(&folder.path().join("epoch-20")).unwrap();
+        assert_eq!(files.list().unwrap(), [BIRTH_FILE]);
     }
 
     #[test]
