@@ -4,11 +4,12 @@
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-use serde_json::Value;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
 use crate::support::{
-    Ended, Testnet, control, end_of, eventually, in_folder, nothing_is_left, run, signal, twostep,
+    Ended, Testnet, control, end_of, eventually, in_folder, nothing_is_left, processes_of, run,
+    signal, twostep,
 };
 
 /// How long a small run may take. Each round may wait 45 s for a cluster that does not come back.
@@ -22,6 +23,9 @@ fn chaos(more: &str) -> Ended {
 }
 
 fn assert_sound(verdict: &Value) {
+    let found = json!([verdict["problems"], verdict["history"]["told"]]);
+    let (seed, faults) = (&verdict["seed"], &verdict["faults"]);
+    assert_eq!(found, json!([[], []]), "seed {seed}, {faults}");
     for name in ["violations", "lost", "duplicates"] {
         assert_eq!(verdict[name], 0, "{name} in {verdict}");
     }
@@ -151,6 +155,33 @@ fn an_interrupt_ends_it_and_leaves_nothing_behind() {
     signal(&child, Signal::INT);
     let verdict: Value = serde_json::from_str(&lines.last().unwrap()).unwrap();
     assert_sound(&verdict);
+    end_of(child, LASTS_MAX).ok();
+    nothing_is_left(&folder);
+}
+
+/// With this seed node 3 lies, so the comparison of the learners needs all others.
+#[test]
+#[ignore = "slow"]
+fn an_interrupted_run_waits_for_a_learner_that_answers_late() {
+    let (mut command, folder) = in_folder("chaos --json --only lie --seed 1");
+    let mut child = command.spawn().unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut lines = lines.map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("round 1: lie  node 3")));
+    let cluster = folder.path().read_dir().unwrap().next().unwrap().unwrap();
+    let node = processes_of(&cluster.path().join("node-2"))[0];
+    let node = Pid::from_raw(node.cast_signed()).unwrap();
+    signal(&child, Signal::INT);
+    // The users end after the first healing, which needs all nodes.
+    let users = cluster.path().join("users-history");
+    eventually("the users have ended", || {
+        (users.metadata().ok()?.len() > 0).then_some(())
+    });
+    kill_process(node, Signal::STOP).unwrap();
+    // Longer than two requests for its status take to time out.
+    std::thread::sleep(Duration::from_secs(8));
+    let _ = kill_process(node, Signal::CONT);
+    assert_sound(&serde_json::from_str(&lines.last().unwrap()).unwrap());
     end_of(child, LASTS_MAX).ok();
     nothing_is_left(&folder);
 }

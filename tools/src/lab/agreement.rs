@@ -36,6 +36,11 @@ pub fn compare_learners(cluster: &mut LocalCluster, patience: Duration) -> Agree
         let statuses = cluster.statuses(true);
         let executed = |(_, status): &(NodeId, Option<NodeStatus>)| Some(status.as_ref()?.executed);
         let executed: Vec<Option<u64>> = statuses.iter().map(executed).collect();
+        // A node that is starting or stalled does not answer, but is not down.
+        let is_silent = |(node, status): &(NodeId, Option<NodeStatus>)| {
+            status.is_none() && cluster.is_running(*node)
+        };
+        let has_silent_node = statuses.iter().any(is_silent);
         let configuration = cluster.configuration();
         let (learners, quorums) = (configuration.learners(), configuration.quorums());
         let answers = statuses
@@ -45,7 +50,8 @@ pub fn compare_learners(cluster: &mut LocalCluster, patience: Duration) -> Agree
         let agreement = agreement(answers.collect(), &liars, quorums.learners - quorums.f);
         // At rest all are at one decree, and nothing has changed since the last time.
         let left_out = agreement.left_out.iter();
-        let rests = before.as_ref() == Some(&executed)
+        let rests = !has_silent_node
+            && before.as_ref() == Some(&executed)
             && left_out
                 .map(|left| &left.why)
                 .all(|why| why == DOWN || why == LIED);

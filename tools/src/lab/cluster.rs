@@ -299,6 +299,12 @@ impl LocalCluster {
         self.ids(|node| node.child.is_some())
     }
 
+    /// Unlike [`live`](Self::live), this notices a process that has exited by itself.
+    pub fn is_running(&mut self, id: NodeId) -> bool {
+        self.node(id)
+            .is_ok_and(|node| node.child.is_some() && matches!(node.ended(), Ok(None)))
+    }
+
     pub fn down(&self) -> Vec<NodeId> {
         self.ids(|node| node.child.is_none())
     }
