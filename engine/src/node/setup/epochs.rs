@@ -239,7 +239,7 @@ mod tests {
     use super::*;
     use crate::configuration::testing::cluster;
     use crate::configuration::{Admission, Limits};
-    use crate::disk::folder::{DiskFolder, Folder};
+    use crate::disk::folder::DiskFolder;
     use crate::message::{Certificate, CheckpointSignature, NextEpoch};
     use crate::types::{Decree, Digest, Epoch};
 
