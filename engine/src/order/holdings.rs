@@ -50,6 +50,13 @@ impl Holdings {
         decree >= self.floor && !self.lacks(decree)
     }
 
+    /// Whether it has one of these decrees.
+    pub(crate) fn has_any(&self, decrees: &Range<u64>) -> bool {
+        let kept = decrees.start.max(self.floor)..decrees.end.min(self.end);
+        let covers = |gap: &Range<u64>| gap.start <= kept.start && kept.end <= gap.end;
+        !kept.is_empty() && !self.gaps.iter().any(covers)
+    }
+
     /// Whether it does not have the decree, and its retention is not the cause.
     pub fn lacks(&self, decree: u64) -> bool {
         let gap = self.gaps.partition_point(|gap| gap.end <= decree);

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Only each second round waits for the last f learners. So a liar that keeps silent, or claims decrees that nobody has,
-//! does not hold up what correct learners can send.
+//! does not hold up what correct learners can send. Neither does one that is slow: decrees that only f learners claim
+//! take turns with those that others offer.
 //!
 //! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
 //! A missing copy matters more than latency, so the repair takes all that [`RepairRate`] allows.
@@ -52,6 +53,8 @@ const RECORD_BYTES: u64 = 128;
 /// After this many failed decrees in a span, the repair asks only for decrees that an untried
 /// learner claims to hold.
 const MISSED_MAX: u32 = 4;
+/// How long the repair stays with decrees that only liars may have, while other learners offer some.
+const TURN_MAX: Duration = Duration::from_secs(6);
 
 /// Consecutive decrees with their verified summaries.
 struct Span {
@@ -74,6 +77,10 @@ struct Repair<'a> {
     withholding: NodeSet,
     /// When the work on the present span began.
     span_began: Time,
+    /// Since when the repair has worked only on decrees that at most f learners claim.
+    turn_began: Time,
+    /// The holders of the decrees whose turns have ended in this round. None until one has.
+    passed: Option<NodeSet>,
 }
 
 pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
@@ -88,6 +95,8 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         is_patient: false,
         withholding: NodeSet::EMPTY,
         span_began: Time(0),
+        turn_began: Time(0),
+        passed: None,
     };
     let mut pause = PAUSE_MIN;
     let mut is_failing = false;
@@ -95,6 +104,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
     loop {
         let wanted = repair.wanted();
         let before = repaired();
+        (repair.turn_began, repair.passed) = (upkeep.now(), None);
         for range in &wanted {
             let filled = repair.fill(range.clone()).await;
             if let Err(error) = &filled
@@ -152,15 +162,7 @@ impl Repair<'_> {
         if contents.first_part() == Some(lost.map_or(contents.floor(), |lost| lost.end)) {
             wanted.extend(oldest.map(|oldest| oldest..contents.floor()));
         }
-        let offers = |gap: &Range<u64>| {
-            peers.iter().any(|(_, it)| {
-                let kept = gap.start.max(it.floor)..gap.end.min(it.end);
-                let covers =
-                    |lacking: &Range<u64>| lacking.start <= kept.start && kept.end <= lacking.end;
-                !kept.is_empty() && !it.gaps.iter().any(covers)
-            })
-        };
-        wanted.retain(offers);
+        wanted.retain(|gap| peers.iter().any(|(_, it)| it.has_any(gap)));
         wanted
     }
 
@@ -184,6 +186,9 @@ impl Repair<'_> {
                 Some(_) => range.start.max(self.upkeep.shelf.lock().floor()),
                 None => return Ok(()),
             };
+            if let Some(passed) = self.passed {
+                below = self.end_of_offered(oldest..below, passed);
+            }
             if below <= oldest {
                 return Ok(());
             }
@@ -192,6 +197,7 @@ impl Repair<'_> {
             if !span.decrees.is_empty() {
                 self.fetch(&span, is_below_floor).await?;
                 below = span.first;
+                self.end_turn_if_due(below - 1);
                 unproven = Vec::new();
             } else {
                 below = self.skip(oldest..below, &mut unproven);
@@ -217,10 +223,33 @@ impl Repair<'_> {
             .map_or(range.start, |one| one.end)
     }
 
+    /// Ends the present turn if it has lasted too long, and another learner offers a missing decree.
+    /// Then it returns the holders of `next`, the decree that the repair would ask for now.
+    fn end_turn_if_due(&mut self, next: u64) -> Option<NodeSet> {
+        let (now, peers) = (self.upkeep.now(), self.upkeep.peer_holdings());
+        let holders = holders_of(&peers, next);
+        if holders.len() > self.liars() {
+            self.turn_began = now;
+        }
+        if now.since(self.turn_began) < TURN_MAX {
+            return None;
+        }
+        let wanted = self.wanted();
+        let mut others = peers.iter().filter(|(node, _)| !holders.contains(*node));
+        others.find(|(_, it)| wanted.iter().any(|gap| it.has_any(gap)))?;
+        self.turn_began = now;
+        self.passed = Some(self.passed.map_or(holders, |passed| passed.union(holders)));
+        Some(holders)
+    }
+
+    fn liars(&self) -> usize {
+        let epoch = self.upkeep.order.configuration();
+        epoch.model().liars(epoch.f())
+    }
+
     /// For how many answers a survey of this round waits in any case.
     fn patient_for(&self) -> usize {
-        let epoch = self.upkeep.order.configuration();
-        let liars = epoch.model().liars(epoch.f());
+        let (epoch, liars) = (self.upkeep.order.configuration(), self.liars());
         if self.is_patient || liars == 0 {
             usize::MAX
         } else {
@@ -233,6 +262,14 @@ impl Repair<'_> {
         let peers = self.upkeep.peer_holdings();
         let is_offered = |decree: &u64| !holders_of(&peers, *decree).minus(withholding).is_empty();
         (first..end).find(is_offered).unwrap_or(end)
+    }
+
+    /// The end of the newest decrees in `range` that some learner claims which is not among `passed`.
+    fn end_of_offered(&self, range: Range<u64>, passed: NodeSet) -> u64 {
+        let peers = self.upkeep.peer_holdings();
+        let is_offered = |one: &Range<u64>| !holders_of(&peers, one.start).minus(passed).is_empty();
+        let mut ranges = even_ranges(peers.iter().map(|it| &it.1), range.clone()).into_iter();
+        ranges.rfind(is_offered).map_or(range.start, |one| one.end)
     }
 
     /// The results of this decree, if the node knows them.
@@ -269,6 +306,9 @@ impl Repair<'_> {
                     break 'span;
                 }
             }
+            if self.end_turn_if_due(first - 1).is_some() {
+                break;
+            }
         }
         decrees.reverse();
         Span { first, decrees }
@@ -289,13 +329,14 @@ impl Repair<'_> {
         while self.fetcher.next() < agreed.end() {
             self.add_new_peers();
             let next = self.fetcher.next();
-            let offered = match self.is_patient {
-                true if missed >= MISSED_MAX => self.first_offered(next, agreed.end(), withholding),
-                false if missed > 0 || !self.withholding.is_empty() => {
-                    self.first_offered(next, agreed.end(), self.withholding)
-                }
-                _ => next,
-            };
+            // Each span gets at least one question, so that even the slowest source is of use.
+            let passed = (next > span.first).then(|| self.end_turn_if_due(next));
+            let avoided = passed.flatten().or(match self.is_patient {
+                true if missed >= MISSED_MAX => Some(withholding),
+                false if missed > 0 || !self.withholding.is_empty() => Some(self.withholding),
+                _ => None,
+            });
+            let offered = avoided.map_or(next, |it| self.first_offered(next, agreed.end(), it));
             if offered > next {
                 self.keep(part, is_below_floor).await?;
                 self.fetcher.go_to(offered);

@@ -4,6 +4,7 @@
 mod disk;
 mod keeper;
 mod machine;
+mod network;
 mod readers;
 mod repair;
 mod retention;

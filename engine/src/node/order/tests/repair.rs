@@ -2,12 +2,15 @@
 
 use std::pin::pin;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 
-use super::scene::{SECOND, SMALL, Scene, TURN};
+use super::network::{Dripper, Network};
+use super::scene::{Learner, SECOND, SMALL, Scene, TURN};
 use crate::node::order::retention::Retention;
 use crate::node::order::{census, repair};
+use crate::types::NodeId;
 
 /// The node's floor is 10, and no learner has the decrees from `lost_from` to 12.
 #[test]
@@ -109,4 +112,71 @@ fn a_repair_does_not_ask_for_each_decree_that_has_expired() {
     );
     assert_eq!(scene.missing_at(&learner), Vec::from_iter(1..290));
     assert!(messages < 100, "{messages} messages");
+}
+
+/// Repairs all decrees of `all[0]` for this long, while the others send bulletins.
+fn repair_beside(scene: &Scene, dripper: Dripper, all: &[&Learner], time: Duration) {
+    let upkeep = &all[0].upkeep;
+    upkeep.shelf.lock().lower_floor(1);
+    all[0].hear(&all[1..]);
+    let retention = Mutex::new(Retention::new(&upkeep.order, &scene.options));
+    let bulletins = join_all(all[1..].iter().map(|peer| census::run(&peer.upkeep)));
+    let jobs = pin!(join(bulletins, repair::run(upkeep, &retention)));
+    scene.run_over(&mut Network::with(dripper), time, all, jobs);
+}
+
+/// Just within the time-out of a question.
+const LATE: Dripper = Dripper {
+    node: NodeId(1),
+    delay: Duration::from_millis(2900),
+    shortens_rows: false,
+};
+
+/// Only the liar has the decrees from 10 to 3,989.
+#[test]
+fn a_liar_that_drips_true_decrees_does_not_hold_up_what_correct_learners_can_send() {
+    let short_rows = Dripper {
+        delay: Duration::ZERO,
+        shortens_rows: true,
+        ..LATE
+    };
+    for dripper in [LATE, short_rows] {
+        let scene = Scene::new(4000, SMALL);
+        let liar = scene.holding_from(1, 1);
+        let correct = [2, 3].map(|node| {
+            scene.store(node, 1..10);
+            let peer = scene.holding_from(node, 3990);
+            peer.upkeep.shelf.lock().add_gap(10..3990);
+            peer
+        });
+        let learner = scene.holding_from(0, 4000);
+        let all = [&learner, &liar, &correct[0], &correct[1]];
+        repair_beside(&scene, dripper, &all, 20 * SECOND);
+        let mut missing = scene.missing_at(&learner);
+        missing.retain(|decree| !(10..3990).contains(decree));
+        assert_eq!(missing, [0; 0], "{dripper:?}");
+    }
+}
+
+#[test]
+fn a_slow_learner_with_the_last_copy_is_not_interrupted() {
+    let scene = Scene::new(20, SMALL);
+    let (learner, slow) = (scene.holding_from(0, 20), scene.holding_from(1, 1));
+    repair_beside(&scene, LATE, &[&learner, &slow], 70 * SECOND);
+    assert_eq!(scene.missing_at(&learner), [0; 0]);
+    assert_eq!(learner.parts(), [1, 20]);
+}
+
+/// The liar claims the decrees from 1 to 9, which nobody has.
+#[test]
+fn a_false_claim_does_not_starve_a_slow_learner_with_the_last_copy() {
+    let scene = Scene::new(30, SMALL);
+    let (learner, slow) = (scene.holding_from(0, 30), scene.holding_from(1, 10));
+    let liar = scene.holding_from(2, 30);
+    let mut contents = liar.upkeep.shelf.lock();
+    contents.lower_floor(1);
+    contents.add_part(1..10, None);
+    drop(contents);
+    repair_beside(&scene, LATE, &[&learner, &slow, &liar], 90 * SECOND);
+    assert_eq!(scene.missing_at(&learner), Vec::from_iter(1..10));
 }

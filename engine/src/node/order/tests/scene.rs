@@ -17,6 +17,7 @@ use twostep_net::{Address, Carrier, WakeUp};
 
 use super::disk::Disk;
 use super::machine::Machine;
+use super::network::Network;
 use crate::configuration::testing::{CLIENT, cluster, identity};
 use crate::configuration::{Admission, Configuration, Limits};
 use crate::disk::file_system;
@@ -227,6 +228,17 @@ impl Scene {
         &self,
         time: Duration,
         connected: &[&Learner],
+        jobs: Pin<&mut impl Future>,
+    ) -> usize {
+        self.run_over(&mut Network::instant(), time, connected, jobs)
+    }
+
+    /// The same over a network that may change and delay the messages.
+    pub fn run_over(
+        &self,
+        network: &mut Network,
+        time: Duration,
+        connected: &[&Learner],
         mut jobs: Pin<&mut impl Future>,
     ) -> usize {
         let mut messages = 0;
@@ -234,9 +246,9 @@ impl Scene {
             connected.iter().for_each(|one| one.upkeep.begin_turn());
             let polled = jobs.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             assert!(polled.is_pending(), "the jobs of the upkeep never end");
-            messages += carry(connected);
+            messages += network.carry(connected);
             self.machine.run_tasks();
-            messages += carry(connected);
+            messages += network.carry(connected);
             self.machine.advance(TURN);
         }
         messages
@@ -260,7 +272,7 @@ impl Learner {
     pub fn hear(&self, peers: &[&Learner]) {
         for peer in peers {
             peer.upkeep.send_bulletin(Recipients::All);
-            carry(&[self, peer]);
+            Network::instant().carry(&[self, peer]);
         }
     }
 
@@ -274,22 +286,6 @@ impl Learner {
         let holdings = self.upkeep.order.holdings();
         holdings.gaps.into_iter().flatten().collect()
     }
-}
-
-/// Delivers the messages among these learners, and counts them. Messages to others are lost.
-fn carry(connected: &[&Learner]) -> usize {
-    let orders = || connected.iter().map(|one| &one.upkeep.order);
-    let mut count = 0;
-    for from in orders() {
-        for message in from.take_peer_messages() {
-            if let Some(to) = orders().find(|order| order.me == message.to) {
-                let bytes = [&message.head[..], &message.rest[..]].concat();
-                to.on_peer_message(from.me, &bytes).unwrap();
-                count += 1;
-            }
-        }
-    }
-    count
 }
 
 fn new_order(configuration: &Configuration, decrees: u64, operation_bytes: usize) -> Vec<Executed> {
