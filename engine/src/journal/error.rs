@@ -49,6 +49,22 @@ pub enum JournalError {
     Thread(io::Error),
 }
 
+/// The end of the description of a damaged manifest whose sound entry names a pruned segment.
+pub(super) const SEGMENT_IS_GONE: &str = "which is gone";
+
+impl JournalError {
+    /// Names the file, if the journal lacks one that its manifest needs.
+    pub(crate) fn incompleteness(&self) -> Option<String> {
+        match self {
+            JournalError::Missing { path } => Some(format!("{}: missing", path.display())),
+            JournalError::Damaged { path, what, .. } if what.ends_with(SEGMENT_IS_GONE) => {
+                Some(format!("{}: {what}", path.display()))
+            }
+            _ => None,
+        }
+    }
+}
+
 fn other_format(found: u32) -> &'static str {
     if found > VERSION {
         "a newer release wrote this file, so run the version that wrote it"

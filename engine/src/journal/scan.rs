@@ -34,7 +34,7 @@ use super::archive::{EntryLocation, Index};
 use super::bodies::Bodies;
 use super::checking::mend_header;
 use super::damage::{Damage, Detours, Tolerance};
-use super::error::JournalError;
+use super::error::{JournalError, SEGMENT_IS_GONE};
 use super::format::{self, ENTRY_HEADER_BYTES, Entry, EntryHeader, HEADER_BYTES, Header, Owner};
 use super::manifest::Manifest;
 use super::parity::{self, Parity};
@@ -126,7 +126,7 @@ pub(super) fn scan_for(
     if *first > named.oldest {
         let offset = Manifest::damaged_entry(folder, owner).ok_or_else(|| missing(named.oldest))?;
         let what = format!(
-            "an entry does not match its check, and the other one names {}, which is gone",
+            "an entry does not match its check, and the other one names {}, {SEGMENT_IS_GONE}",
             file_name(named.oldest)
         );
         let error = segment::damaged(folder, MANIFEST, offset, what);

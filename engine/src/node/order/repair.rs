@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Only each second round waits for the last f learners. So a liar that keeps silent, or claims decrees that nobody has,
-//! does not hold up what correct learners can send. Neither does one that is slow: decrees that only f learners claim
-//! take turns with those that others offer.
+//! does not hold up what correct learners can send. If decrees that only f learners claim take long, each learner gets a
+//! turn. So a slow liar does not hold that up either.
 //!
 //! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
 //! A missing copy matters more than latency, so the repair takes all that [`RepairRate`] allows.
@@ -77,10 +77,11 @@ struct Repair<'a> {
     withholding: NodeSet,
     /// When the work on the present span began.
     span_began: Time,
-    /// Since when the repair has worked only on decrees that at most f learners claim.
-    turn_began: Time,
-    /// The holders of the decrees whose turns have ended in this round. None until one has.
-    passed: Option<NodeSet>,
+    turn_ends: Time,
+    /// The decree before which the present turn has ended, if its work was not done.
+    cut_at: Option<u64>,
+    /// Whether the last range has failed with an error, which is logged once.
+    is_failing: bool,
 }
 
 pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
@@ -95,27 +96,18 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         is_patient: false,
         withholding: NodeSet::EMPTY,
         span_began: Time(0),
-        turn_began: Time(0),
-        passed: None,
+        turn_ends: Time(0),
+        cut_at: None,
+        is_failing: false,
     };
     let mut pause = PAUSE_MIN;
-    let mut is_failing = false;
     let repaired = || upkeep.order.health.figures().repaired;
     loop {
         let wanted = repair.wanted();
         let before = repaired();
-        (repair.turn_began, repair.passed) = (upkeep.now(), None);
-        for range in &wanted {
-            let filled = repair.fill(range.clone()).await;
-            if let Err(error) = &filled
-                && !is_failing
-            {
-                let folder = upkeep.shelf.folder.display();
-                warn!(
-                    "{folder}: cannot repair the order: {error}; the node retries until it works"
-                );
-            }
-            is_failing = filled.is_err();
+        repair.take_turn(&wanted).await;
+        if let Some(decree) = repair.cut_at {
+            repair.give_each_learner_a_turn(decree).await;
         }
         let fetched = repaired() - before;
         if fetched > 0 {
@@ -174,6 +166,63 @@ impl Repair<'_> {
         }
     }
 
+    /// Fills these ranges, until the turn is over.
+    async fn take_turn(&mut self, ranges: &[Range<u64>]) {
+        (self.turn_ends, self.cut_at) = (self.upkeep.now() + TURN_MAX, None);
+        for range in ranges {
+            let filled = self.fill(range.clone()).await;
+            if let Err(error) = &filled
+                && !self.is_failing
+            {
+                let folder = self.upkeep.shelf.folder.display();
+                warn!(
+                    "{folder}: cannot repair the order: {error}; the node retries until it works"
+                );
+            }
+            self.is_failing = filled.is_err();
+            if self.cut_at.is_some() {
+                return;
+            }
+        }
+    }
+
+    /// The turn of a correct learner has only decrees that it can send, so no liar can waste it.
+    /// The holders of the decree that was too `slow` come last.
+    async fn give_each_learner_a_turn(&mut self, slow: u64) {
+        let mut peers = self.upkeep.peer_holdings();
+        peers.sort_by_key(|(_, holdings)| holdings.has(slow));
+        let was_patient = std::mem::replace(&mut self.is_patient, true);
+        for (_, holdings) in peers {
+            let wanted = self.wanted().into_iter();
+            let pieces = wanted.flat_map(|gap| even_ranges([&holdings], gap).into_iter().rev());
+            let claimed = Vec::from_iter(pieces.filter(|piece| holdings.has(piece.start)));
+            self.fetcher = new_fetcher(self.upkeep);
+            self.take_turn(&claimed).await;
+        }
+        self.is_patient = was_patient;
+    }
+
+    /// Whether the turn ends before the repair asks for the decree `next`.
+    fn ends_turn(&mut self, next: u64) -> bool {
+        if self.upkeep.now() < self.turn_ends {
+            return false;
+        }
+        let peers = self.upkeep.peer_holdings();
+        if holders_of(&peers, next).len() > self.liars() {
+            return false;
+        }
+        let wanted = self.wanted();
+        let mut others = peers.iter().filter(|(_, it)| !it.has(next));
+        let ends = others.any(|(_, it)| wanted.iter().any(|gap| it.has_any(gap)));
+        self.cut_at = self.cut_at.or(ends.then_some(next));
+        ends
+    }
+
+    fn liars(&self) -> usize {
+        let epoch = self.upkeep.order.configuration();
+        epoch.model().liars(epoch.f())
+    }
+
     async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
         let is_below_floor = range.end <= self.upkeep.shelf.lock().floor();
         let mut below = range.end;
@@ -186,21 +235,24 @@ impl Repair<'_> {
                 Some(_) => range.start.max(self.upkeep.shelf.lock().floor()),
                 None => return Ok(()),
             };
-            if let Some(passed) = self.passed {
-                below = self.end_of_offered(oldest..below, passed);
-            }
             if below <= oldest {
                 return Ok(());
             }
             self.span_began = self.upkeep.now();
             let span = self.agree(oldest..below).await;
             if !span.decrees.is_empty() {
+                if self.cut_at.is_some() {
+                    // The summaries have used up the turn. Without time for their decrees they would be wasted.
+                    self.turn_ends = self.upkeep.now() + TURN_MAX;
+                }
                 self.fetch(&span, is_below_floor).await?;
                 below = span.first;
-                self.end_turn_if_due(below - 1);
                 unproven = Vec::new();
             } else {
                 below = self.skip(oldest..below, &mut unproven);
+            }
+            if self.cut_at.is_some() || below > oldest && self.ends_turn(below - 1) {
+                return Ok(());
             }
         }
     }
@@ -223,30 +275,6 @@ impl Repair<'_> {
             .map_or(range.start, |one| one.end)
     }
 
-    /// Ends the present turn if it has lasted too long, and another learner offers a missing decree.
-    /// Then it returns the holders of `next`, the decree that the repair would ask for now.
-    fn end_turn_if_due(&mut self, next: u64) -> Option<NodeSet> {
-        let (now, peers) = (self.upkeep.now(), self.upkeep.peer_holdings());
-        let holders = holders_of(&peers, next);
-        if holders.len() > self.liars() {
-            self.turn_began = now;
-        }
-        if now.since(self.turn_began) < TURN_MAX {
-            return None;
-        }
-        let wanted = self.wanted();
-        let mut others = peers.iter().filter(|(node, _)| !holders.contains(*node));
-        others.find(|(_, it)| wanted.iter().any(|gap| it.has_any(gap)))?;
-        self.turn_began = now;
-        self.passed = Some(self.passed.map_or(holders, |passed| passed.union(holders)));
-        Some(holders)
-    }
-
-    fn liars(&self) -> usize {
-        let epoch = self.upkeep.order.configuration();
-        epoch.model().liars(epoch.f())
-    }
-
     /// For how many answers a survey of this round waits in any case.
     fn patient_for(&self) -> usize {
         let (epoch, liars) = (self.upkeep.order.configuration(), self.liars());
@@ -262,14 +290,6 @@ impl Repair<'_> {
         let peers = self.upkeep.peer_holdings();
         let is_offered = |decree: &u64| !holders_of(&peers, *decree).minus(withholding).is_empty();
         (first..end).find(is_offered).unwrap_or(end)
-    }
-
-    /// The end of the newest decrees in `range` that some learner claims which is not among `passed`.
-    fn end_of_offered(&self, range: Range<u64>, passed: NodeSet) -> u64 {
-        let peers = self.upkeep.peer_holdings();
-        let is_offered = |one: &Range<u64>| !holders_of(&peers, one.start).minus(passed).is_empty();
-        let mut ranges = even_ranges(peers.iter().map(|it| &it.1), range.clone()).into_iter();
-        ranges.rfind(is_offered).map_or(range.start, |one| one.end)
     }
 
     /// The results of this decree, if the node knows them.
@@ -306,7 +326,7 @@ impl Repair<'_> {
                     break 'span;
                 }
             }
-            if self.end_turn_if_due(first - 1).is_some() {
+            if self.ends_turn(first - 1) {
                 break;
             }
         }
@@ -330,13 +350,16 @@ impl Repair<'_> {
             self.add_new_peers();
             let next = self.fetcher.next();
             // Each span gets at least one question, so that even the slowest source is of use.
-            let passed = (next > span.first).then(|| self.end_turn_if_due(next));
-            let avoided = passed.flatten().or(match self.is_patient {
-                true if missed >= MISSED_MAX => Some(withholding),
-                false if missed > 0 || !self.withholding.is_empty() => Some(self.withholding),
-                _ => None,
-            });
-            let offered = avoided.map_or(next, |it| self.first_offered(next, agreed.end(), it));
+            if next > span.first && self.ends_turn(next) {
+                break;
+            }
+            let offered = match self.is_patient {
+                true if missed >= MISSED_MAX => self.first_offered(next, agreed.end(), withholding),
+                false if missed > 0 || !self.withholding.is_empty() => {
+                    self.first_offered(next, agreed.end(), self.withholding)
+                }
+                _ => next,
+            };
             if offered > next {
                 self.keep(part, is_below_floor).await?;
                 self.fetcher.go_to(offered);
@@ -363,9 +386,11 @@ impl Repair<'_> {
             let bytes_before = part.bytes;
             store(&mut part, &decrees, summaries, self.authenticator_bound())?;
             self.upkeep.on_fetched(&(next..part.decrees.end));
+            let paused_at = self.upkeep.now();
             self.rate
                 .spend(self.upkeep, part.bytes - bytes_before)
                 .await;
+            self.turn_ends = self.turn_ends + self.upkeep.now().since(paused_at);
         }
         self.keep(part, is_below_floor).await
     }

@@ -180,3 +180,18 @@ fn a_false_claim_does_not_starve_a_slow_learner_with_the_last_copy() {
     repair_beside(&scene, LATE, &[&learner, &slow, &liar], 90 * SECOND);
     assert_eq!(scene.missing_at(&learner), Vec::from_iter(1..10));
 }
+
+/// The liar sends the summaries of the decrees from 1 to 9, but not their bodies.
+#[test]
+fn a_liar_that_withholds_older_bodies_does_not_hold_up_the_last_copy() {
+    let scene = Scene::new(30, SMALL);
+    let (learner, correct) = (scene.holding_from(0, 30), scene.holding_from(2, 10));
+    let liar = scene.holding_from(1, 1);
+    liar.upkeep.shelf.lock().add_gap(10..30);
+    let withholds = Dripper {
+        delay: 1000 * SECOND,
+        ..LATE
+    };
+    repair_beside(&scene, withholds, &[&learner, &liar, &correct], 30 * SECOND);
+    assert_eq!(scene.missing_at(&learner), Vec::from_iter(1..10));
+}
