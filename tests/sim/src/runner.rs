@@ -374,12 +374,19 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         "no retried request reached a correct proposer after healing".to_owned()
     })?;
     let since = world.now;
-    run_until(world, (bound, goal), on_step, all_moved, |world| {
+    let describe = |world: &World<'_>| {
         let learners = world.correct_learners();
         let stuck = behind(learners, |node| world.delivered_by(node), before.next());
         format!("no decree above {before} after healing at {stuck}")
-    })?;
-    let took = world.now.since(since).as_nanos();
+    };
+    let moved = run_until(world, (bound, goal), on_step, all_moved, describe);
+    match (moved, world.allowance_of_liar()) {
+        (Err(Failure::Stall(_)), Some(more)) => {
+            run_until(world, (more, goal), on_step, all_moved, describe)?;
+        }
+        (moved, _) => moved?,
+    }
+    let took = world.now.since(since).min(bound).as_nanos();
     let recovery = u64::try_from(took * 1000 / bound.as_nanos()).expect("at most 1000");
 
     if let Some(bound) = world.service_bound(SERVED) {

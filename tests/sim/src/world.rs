@@ -180,6 +180,8 @@ pub struct World<'f> {
     drippers: NodeSet,
     /// The questions to these, by learner, asker and id.
     dripping: BTreeMap<(NodeId, NodeId, u64), twostep_engine::__private::order::Asked>,
+    /// When a node has last asked for a window of empty decrees, to erase or to mend its journal.
+    window_wanted_at: Option<Time>,
     /// The decrees whose last copy a fault or a change has taken before any repair.
     forfeited: BTreeSet<u64>,
     faults: Vec<Fault>,
@@ -383,6 +385,7 @@ impl<'f> World<'f> {
             drip: drip::Drip::of_world(seed).filter(|_| has_operator),
             drippers: NodeSet::EMPTY,
             dripping: BTreeMap::new(),
+            window_wanted_at: None,
             answer_times: AnswerTimes::draw(seed, nodes, byzantine).filter(|_| has_operator),
             forfeited: BTreeSet::new(),
             faults: scenario.faults.clone(),

@@ -24,6 +24,11 @@ impl World<'_> {
     pub(super) fn send_about_order(&mut self, from: NodeId, message: &PeerMessage) {
         let (mut bytes, to) = ([&message.head[..], &message.rest].concat(), message.to);
         let lies = self.lies_about_order(from, to);
+        if KINDS[usize::from(bytes[1])] == "bulletin"
+            && postcard::from_bytes::<Bulletin>(&bytes[2..]).is_ok_and(|it| it.wants_window)
+        {
+            self.window_wanted_at = Some(self.now);
+        }
         let dripped = self.drip_answer(from, to, &mut bytes);
         let Some(random) = &mut self.order_random else {
             return;

@@ -68,6 +68,14 @@ impl Admin {
         self.held.is_some() || self.sent.is_some() || self.second.is_some()
     }
 
+    /// Whether a later request is still to be ordered. The invited nodes may belong to that one, and
+    /// must not let the present plan take effect.
+    fn may_replace_plan(&self) -> bool {
+        self.held.is_some()
+            || self.sent.is_some()
+            || matches!(self.second, Some((_, Change::NextEpoch(_))))
+    }
+
     /// Whether it counts decrees until it sends its second request.
     pub fn waits(&self) -> bool {
         self.held.is_none() && self.sent.is_none() && self.second.is_some()
@@ -236,8 +244,7 @@ impl World<'_> {
                 client.administer(AdminRequest::Ready.to_bytes());
             }
         }
-        let replaced = matches!(self.admin.second, Some((_, Change::NextEpoch(_))));
-        if absent.is_empty() || replaced {
+        if absent.is_empty() || self.admin.may_replace_plan() {
             return;
         }
         for node in std::mem::take(&mut self.admin.invited).iter() {
@@ -356,5 +363,36 @@ impl World<'_> {
         self.alert_hostile_admin();
         self.clients[0].administer(request);
         self.schedule_turn(0, self.now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::quorum::FaultModel;
+
+    use super::*;
+    use crate::factory::Honest;
+    use crate::testing::{UNIT, UNIT_NS, open_sessions};
+    use crate::topology::Topology;
+
+    /// Otherwise they let the first change take effect, and leave before the second one waits for them.
+    #[test]
+    fn new_nodes_wait_for_a_second_change_that_is_on_its_way() {
+        let mut scenario = Scenario::unit(FaultModel::Crash, 1, Topology::Shared, UNIT_NS);
+        scenario.spares = 1;
+        let mut world = World::new(scenario, 1, &Honest, false);
+        open_sessions(&mut world);
+        let mut next = Membership::of(&world.configuration);
+        next.roles.push(next.roles[0]);
+        let change = world.invite(&next);
+        world.admin.second = Some((u64::MAX, change.clone()));
+        world.send_change(change.clone());
+        let is_planned = |world: &World<'_>| world.statements.endings.plan.is_some();
+        assert_eq!(world.run(UNIT * 100, is_planned), Ok(true));
+
+        world.admin.second = None;
+        world.send_change(change);
+        world.follow_plan(&[]);
+        assert_eq!(world.admin.invited.len(), 1, "no new node has started");
     }
 }

@@ -11,6 +11,8 @@ use crate::random::Random;
 /// Four of a call, and the two more.
 const DELAYS: u32 = 6;
 const CALLS: usize = 7;
+/// How often slow calls are timed again, if they may have waited behind a window of empty decrees.
+const REPEATS_MAX: usize = 3;
 /// For so many seconds a name may lead to an old address.
 const STALE_S: u32 = 30;
 
@@ -70,6 +72,21 @@ impl World<'_> {
             return Ok(None);
         }
         let link = self.draw_link(&mut Random::fork(seed, "missing link"));
+        let mut found = self.time_calls_without(link)?;
+        for _ in 0..REPEATS_MAX {
+            // A window that was asked for before the calls may last into them.
+            let lasts = self.second() * STALE_S * 2;
+            let is_filling = self
+                .window_wanted_at
+                .is_some_and(|at| self.now.since(at) < lasts);
+            if found.is_some() && is_filling {
+                found = self.time_calls_without(link)?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn time_calls_without(&mut self, link: MissingLink) -> Result<Option<String>, Violation> {
         self.remove_link(link);
         let (keeps, pause) = (self.keeps_observed, self.second() * STALE_S / 8);
         self.keep_observed();

@@ -93,14 +93,15 @@ impl<'f> World<'f> {
         {
             let cluster = self.cluster_of(node);
             let (scope, limits) = (cluster.scope(), cluster.limits());
-            retry = Bundle::parse(pool.copy(bundle), &scope, limits).ok();
+            let parsed = Bundle::parse(pool.copy(bundle), &scope, limits).ok();
+            retry = parsed.map(|parsed| (parsed, bundle.to_vec()));
         }
         self.trace
             .line(|| format!("{from} → n{}: {}", node.0, describe::message(&message)));
         self.note_asker(from);
-        self.retried.is_early = false;
+        (self.retried.is_early, self.retried.is_over_share) = (false, false);
         self.receive_bytes(node, party, (epoch, bytes))?;
-        if let Some(bundle) = retry.filter(|_| !self.retried.is_early) {
+        if let Some((bundle, _)) = retry.filter(|(_, bytes)| self.retried.is_timely(bytes)) {
             self.retried.received(node, &bundle.view());
         }
         Ok(())

@@ -189,6 +189,16 @@ impl<'f> World<'f> {
             + self.archive_bound()
     }
 
+    /// What the timers may add to T after slow links, if a liar leads and waits for them: four steps of
+    /// two intervals, less T0/2 (protocol.md section 4). A correct leader needs none of it.
+    pub(crate) fn allowance_of_liar(&self) -> Option<Duration> {
+        let interval = self.scenario.tuning.t0;
+        let (t0_min, _) = self.scenario.tuning.t0_bounds();
+        self.byzantine
+            .contains(self.leader())
+            .then(|| (interval * 8).saturating_sub(t0_min / 2))
+    }
+
     fn timeout_max(&self) -> Duration {
         let timeouts = self
             .correct_proposers()

@@ -21,9 +21,22 @@ pub(super) struct RetriedRequests {
     ordered: BTreeSet<RequestName>,
     /// Whether a node has refused the last message as too early. Its client must date it anew first.
     pub is_early: bool,
+    /// Whether it has refused that message unread, because its sender has used up its share.
+    pub is_over_share: bool,
+    /// The bundles that were too early.
+    early: BTreeSet<Vec<u8>>,
 }
 
 impl RetriedRequests {
+    /// Whether the last message, with this bundle, can be work for a leader. A node that has not read
+    /// a copy of an early bundle cannot say again that it is early.
+    pub(super) fn is_timely(&mut self, bundle: &[u8]) -> bool {
+        if self.is_early {
+            self.early.insert(bundle.to_vec());
+        }
+        !(self.is_early || self.is_over_share && self.early.contains(bundle))
+    }
+
     /// A correct proposer receives a retried bundle.
     pub(super) fn received(&mut self, proposer: NodeId, bundle: &BundleView<'_>) {
         for request in bundle.requests() {
@@ -74,5 +87,23 @@ impl RetriedRequests {
     pub(super) fn are_known_to(&self, proposers: NodeSet) -> bool {
         let known = |nodes: &NodeSet| nodes.iter().any(|node| proposers.contains(node));
         self.waiting.values().any(known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unread_copy_of_an_early_bundle_is_no_work() {
+        let mut retried = RetriedRequests::default();
+        let mut is_timely = |bundle: &[u8], refusals| {
+            (retried.is_early, retried.is_over_share) = refusals;
+            retried.is_timely(bundle)
+        };
+        assert!(!is_timely(b"early", (true, false)));
+        assert!(!is_timely(b"early", (false, true)));
+        assert!(is_timely(b"other", (false, true)));
+        assert!(is_timely(b"early", (false, false)), "its time has come");
     }
 }

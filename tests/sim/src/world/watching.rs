@@ -309,6 +309,10 @@ impl World<'_> {
                 why: Refusal::EarlyTime,
                 ..
             } => self.retried.is_early = true,
+            Event::Refused {
+                why: Refusal::Share,
+                ..
+            } => self.retried.is_over_share = true,
             Event::Low { decree } => {
                 self.certified = self.certified.max(decree);
                 host.low = host.low.max(decree);
