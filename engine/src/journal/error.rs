@@ -49,7 +49,8 @@ pub enum JournalError {
     Thread(io::Error),
 }
 
-/// The end of the description of a damaged manifest whose sound entry names a pruned segment.
+/// The scan ends its error with these words if a damaged manifest names a pruned segment. A variant
+/// for that case would break programs that match [`JournalError`].
 pub(super) const SEGMENT_IS_GONE: &str = "which is gone";
 
 impl JournalError {

@@ -386,6 +386,7 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         }
         (moved, _) => moved?,
     }
+    // A run that needed the liar's allowance reports the whole bound.
     let took = world.now.since(since).min(bound).as_nanos();
     let recovery = u64::try_from(took * 1000 / bound.as_nanos()).expect("at most 1000");
 

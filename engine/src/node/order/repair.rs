@@ -78,9 +78,9 @@ struct Repair<'a> {
     /// When the work on the present span began.
     span_began: Time,
     turn_ends: Time,
-    /// The decree before which the present turn has ended, if its work was not done.
+    /// The repair ended the present turn early, before it asked for this decree.
     cut_at: Option<u64>,
-    /// Whether the last range has failed with an error, which is logged once.
+    /// The last range failed with an error. The repair logs only the first of such errors.
     is_failing: bool,
 }
 
@@ -168,7 +168,8 @@ impl Repair<'_> {
 
     /// Fills these ranges, until the turn is over.
     async fn take_turn(&mut self, ranges: &[Range<u64>]) {
-        (self.turn_ends, self.cut_at) = (self.upkeep.now() + TURN_MAX, None);
+        self.turn_ends = self.upkeep.now() + TURN_MAX;
+        self.cut_at = None;
         for range in ranges {
             let filled = self.fill(range.clone()).await;
             if let Err(error) = &filled
@@ -214,7 +215,9 @@ impl Repair<'_> {
         let wanted = self.wanted();
         let mut others = peers.iter().filter(|(_, it)| !it.has(next));
         let ends = others.any(|(_, it)| wanted.iter().any(|gap| it.has_any(gap)));
-        self.cut_at = self.cut_at.or(ends.then_some(next));
+        if ends {
+            self.cut_at.get_or_insert(next);
+        }
         ends
     }
 
@@ -277,7 +280,8 @@ impl Repair<'_> {
 
     /// For how many answers a survey of this round waits in any case.
     fn patient_for(&self) -> usize {
-        let (epoch, liars) = (self.upkeep.order.configuration(), self.liars());
+        let epoch = self.upkeep.order.configuration();
+        let liars = self.liars();
         if self.is_patient || liars == 0 {
             usize::MAX
         } else {

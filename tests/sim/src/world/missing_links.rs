@@ -11,7 +11,7 @@ use crate::random::Random;
 /// Four of a call, and the two more.
 const DELAYS: u32 = 6;
 const CALLS: usize = 7;
-/// How often slow calls are timed again, if they may have waited behind a window of empty decrees.
+/// How often the world times slow calls again, if they may have waited behind a window of empty decrees.
 const REPEATS_MAX: usize = 3;
 /// For so many seconds a name may lead to an old address.
 const STALE_S: u32 = 30;
@@ -74,14 +74,15 @@ impl World<'_> {
         let link = self.draw_link(&mut Random::fork(seed, "missing link"));
         let mut found = self.time_calls_without(link)?;
         for _ in 0..REPEATS_MAX {
-            // A window that was asked for before the calls may last into them.
+            // A node may ask for a window before the calls, and the leader may still fill it during them.
             let lasts = self.second() * STALE_S * 2;
             let is_filling = self
                 .window_wanted_at
                 .is_some_and(|at| self.now.since(at) < lasts);
-            if found.is_some() && is_filling {
-                found = self.time_calls_without(link)?;
+            if found.is_none() || !is_filling {
+                break;
             }
+            found = self.time_calls_without(link)?;
         }
         Ok(found)
     }

@@ -99,7 +99,8 @@ impl<'f> World<'f> {
         self.trace
             .line(|| format!("{from} → n{}: {}", node.0, describe::message(&message)));
         self.note_asker(from);
-        (self.retried.is_early, self.retried.is_over_share) = (false, false);
+        self.retried.is_early = false;
+        self.retried.is_over_share = false;
         self.receive_bytes(node, party, (epoch, bytes))?;
         if let Some((bundle, _)) = retry.filter(|(_, bytes)| self.retried.is_timely(bytes)) {
             self.retried.received(node, &bundle.view());

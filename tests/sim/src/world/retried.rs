@@ -97,8 +97,9 @@ mod tests {
     #[test]
     fn an_unread_copy_of_an_early_bundle_is_no_work() {
         let mut retried = RetriedRequests::default();
-        let mut is_timely = |bundle: &[u8], refusals| {
-            (retried.is_early, retried.is_over_share) = refusals;
+        let mut is_timely = |bundle: &[u8], (is_early, is_over_share)| {
+            retried.is_early = is_early;
+            retried.is_over_share = is_over_share;
             retried.is_timely(bundle)
         };
         assert!(!is_timely(b"early", (true, false)));

@@ -1,5 +1,6 @@
 //! Which decrees a repair fetches, and from which learners.
 
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,17 +13,20 @@ use crate::node::order::retention::Retention;
 use crate::node::order::{census, repair};
 use crate::types::NodeId;
 
+/// A learner that has all decrees but those of `gap`.
+fn lacking(scene: &Scene, node: u8, gap: Range<u64>) -> Learner {
+    scene.store(node, 1..gap.start);
+    let learner = scene.holding_from(node, gap.end);
+    learner.upkeep.shelf.lock().add_gap(gap);
+    learner
+}
+
 /// The node's floor is 10, and no learner has the decrees from `lost_from` to 12.
 #[test]
 fn a_repair_continues_below_decrees_that_no_learner_has() {
     for lost_from in [10, 7] {
         let scene = Scene::new(20, SMALL);
-        let peers = [1, 2, 3].map(|node| {
-            scene.store(node, 1..lost_from);
-            let peer = scene.holding_from(node, 13);
-            peer.upkeep.shelf.lock().add_gap(lost_from..13);
-            peer
-        });
+        let peers = [1, 2, 3].map(|node| lacking(&scene, node, lost_from..13));
         let learner = scene.holding_from(0, 13);
         let upkeep = &learner.upkeep;
         upkeep.shelf.lock().lower_floor(10);
@@ -65,12 +69,7 @@ fn a_liar_that_speaks_first_is_not_the_only_source_of_a_repair() {
 fn a_silent_liar_does_not_hold_up_what_correct_learners_can_send() {
     let scene = Scene::new(20, SMALL);
     let liar = scene.holding_from(1, 1);
-    let correct = [2, 3].map(|node| {
-        scene.store(node, 1..10);
-        let peer = scene.holding_from(node, 13);
-        peer.upkeep.shelf.lock().add_gap(10..13);
-        peer
-    });
+    let correct = [2, 3].map(|node| lacking(&scene, node, 10..13));
     let learner = scene.holding_from(0, 13);
     let upkeep = &learner.upkeep;
     upkeep.shelf.lock().lower_floor(1);
@@ -143,12 +142,7 @@ fn a_liar_that_drips_true_decrees_does_not_hold_up_what_correct_learners_can_sen
     for dripper in [LATE, short_rows] {
         let scene = Scene::new(4000, SMALL);
         let liar = scene.holding_from(1, 1);
-        let correct = [2, 3].map(|node| {
-            scene.store(node, 1..10);
-            let peer = scene.holding_from(node, 3990);
-            peer.upkeep.shelf.lock().add_gap(10..3990);
-            peer
-        });
+        let correct = [2, 3].map(|node| lacking(&scene, node, 10..3990));
         let learner = scene.holding_from(0, 4000);
         let all = [&learner, &liar, &correct[0], &correct[1]];
         repair_beside(&scene, dripper, &all, 20 * SECOND);
@@ -161,7 +155,8 @@ fn a_liar_that_drips_true_decrees_does_not_hold_up_what_correct_learners_can_sen
 #[test]
 fn a_slow_learner_with_the_last_copy_is_not_interrupted() {
     let scene = Scene::new(20, SMALL);
-    let (learner, slow) = (scene.holding_from(0, 20), scene.holding_from(1, 1));
+    let learner = scene.holding_from(0, 20);
+    let slow = scene.holding_from(1, 1);
     repair_beside(&scene, LATE, &[&learner, &slow], 70 * SECOND);
     assert_eq!(scene.missing_at(&learner), [0; 0]);
     assert_eq!(learner.parts(), [1, 20]);
@@ -171,7 +166,8 @@ fn a_slow_learner_with_the_last_copy_is_not_interrupted() {
 #[test]
 fn a_false_claim_does_not_starve_a_slow_learner_with_the_last_copy() {
     let scene = Scene::new(30, SMALL);
-    let (learner, slow) = (scene.holding_from(0, 30), scene.holding_from(1, 10));
+    let learner = scene.holding_from(0, 30);
+    let slow = scene.holding_from(1, 10);
     let liar = scene.holding_from(2, 30);
     let mut contents = liar.upkeep.shelf.lock();
     contents.lower_floor(1);
@@ -185,7 +181,8 @@ fn a_false_claim_does_not_starve_a_slow_learner_with_the_last_copy() {
 #[test]
 fn a_liar_that_withholds_older_bodies_does_not_hold_up_the_last_copy() {
     let scene = Scene::new(30, SMALL);
-    let (learner, correct) = (scene.holding_from(0, 30), scene.holding_from(2, 10));
+    let learner = scene.holding_from(0, 30);
+    let correct = scene.holding_from(2, 10);
     let liar = scene.holding_from(1, 1);
     liar.upkeep.shelf.lock().add_gap(10..30);
     let withholds = Dripper {
