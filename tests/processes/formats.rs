@@ -88,7 +88,7 @@ pub fn restored(backup: &Path) -> Testnet {
     restored_from(&backup.display().to_string())
 }
 
-fn restored_from(backups: &str) -> Testnet {
+pub fn restored_from(backups: &str) -> Testnet {
     let mut testnet = Testnet::open(TempDir::new().unwrap(), 4);
     let port = base_port(4);
     let restore = format!("restore {backups} --dir . --base-port {port} --t0-ms 200");

@@ -263,12 +263,21 @@ fn a_keyed_batch_has_up_to_65536_operations() {
     assert_eq!(raw(&testnet, "--from offset:65535"), "x\n");
 }
 
+/// Saves all that the cluster has acknowledged as `saved`. With `--decree`, the command waits for its node.
+fn back_up(testnet: &Testnet) {
+    let decree = administer(testnet, 0, "snapshot").ok().stdout.clone();
+    within(
+        testnet,
+        &format!("backup saved --dir node-0 --decree {decree}"),
+    )
+    .ok();
+}
+
 #[test]
 fn a_restore_says_where_its_offsets_continue() {
     let old = Testnet::running(4, "--order");
     append(&old.client(0), "", "a\nb\n").ok();
-    administer(&old, 0, "snapshot --wait 20s").ok();
-    within(&old, "backup saved --dir node-0").ok();
+    back_up(&old);
     let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
     let (dir, port) = (new.dir.path().display(), base_port(4));
     let command = format!("restore saved --compression --dir {dir} --base-port {port} --t0-ms 200");
@@ -298,8 +307,7 @@ fn a_new_order_is_not_mistaken_for_the_last_operation_of_a_name() {
     let old = Testnet::running(4, "--order");
     let client = old.client(0);
     send_marked(&client, "a", b"");
-    administer(&old, 0, "snapshot --wait 20s").ok();
-    within(&old, "backup saved --dir node-0").ok();
+    back_up(&old);
     let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
     let (dir, port) = (new.dir.path().display(), base_port(4));
     let command = format!("restore saved --new-order --dir {dir} --base-port {port} --t0-ms 200");

@@ -1,7 +1,6 @@
 //! Offsets, keys, headers, marks and compression, in Rust and over HTTP.
 
 use std::fs;
-use std::path::Path;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
@@ -12,7 +11,7 @@ use twostep_engine::{
 };
 
 use crate::clients::administer;
-use crate::formats::{restored, unpack};
+use crate::formats::{restored, restored_from, unpack};
 use crate::lasting::wait_copies;
 use crate::members::change;
 use crate::order::{Running, SMALL};
@@ -20,7 +19,8 @@ use crate::order_http::{gateway, request};
 use crate::producer_state::{connect, snapshot};
 use crate::proofs::{id, prove};
 use crate::recipes::block_on;
-use crate::support::{PATIENCE, Testnet, eventually, run, twostep};
+use crate::salvages::survive;
+use crate::support::{PATIENCE, Testnet, eventually};
 
 fn within<T>(work: impl Future<Output = T>) -> T {
     block_on(async { tokio::time::timeout(PATIENCE, work).await }).unwrap()
@@ -162,15 +162,10 @@ fn appends_go_on_while_admins_turn_compression_on_and_off_and_lower_the_limit() 
     within(within(producer.send(vec![0; 1000])).unwrap()).unwrap();
 }
 
-fn backup(testnet: &Testnet, to: &Path) {
-    let (to, node) = (to.display(), testnet.node(0));
-    run(twostep(&format!("backup {to} --dir {}", node.display()))).ok();
-}
-
 #[test]
 #[ignore = "in .ci/run"]
 fn offsets_begin_with_version_5_and_no_restore_gives_one_out_twice() {
-    let old = restored(&unpack("0.4.0", "store").path().join("backup"));
+    let mut old = restored(&unpack("0.4.0", "store").path().join("backup"));
     let pool = connect(&old.client(0));
     let mut follower = within(pool.client().follow(StreamStart::Newest)).unwrap();
     let before = within(pool.append_batch(&["before"], None)).unwrap();
@@ -189,11 +184,13 @@ fn offsets_begin_with_version_5_and_no_restore_gives_one_out_twice() {
     assert_eq!([ends.oldest_offset(), ends.next_offset()], [Some(first); 2]);
     assert!(first > 1 << 54);
     assert_eq!(take(&mut follower, 1)[0].offset, Some(first));
-    let saved = old.dir.path().join("saved");
-    backup(&old, &saved);
+    // Only f+1 backups of a stopped cluster are sure to hold each acknowledged operation.
+    survive(&mut old, 4, [0, 1]);
+    old.restart(0..4);
+    let saved = format!("{0}/saved-0 {0}/saved-1", old.dir.path().display());
     let mut highest = append(&pool, 20..40) + 19;
     for _ in 0..2 {
-        let new = restored(&saved);
+        let new = restored_from(&saved);
         let pool = connect(&new.client(0));
         let start = append(&pool, 100..120);
         assert!(start > highest);

@@ -19,7 +19,7 @@ fn within(cluster: &Testnet, arguments: &str) -> Ended {
 }
 
 /// Kills all nodes, and backs up the survivors as `saved-K`.
-fn survive(cluster: &mut Testnet, nodes: usize, survivors: [usize; 2]) {
+pub fn survive(cluster: &mut Testnet, nodes: usize, survivors: [usize; 2]) {
     (0..nodes).for_each(|node| cluster.kill(node));
     for node in survivors {
         let command = format!("backup saved-{node} --dir node-{node}");
@@ -241,6 +241,8 @@ fn organisations_form_a_cluster_from_two_survivors_with_their_options() {
 fn a_restore_names_the_decrees_that_rest_on_one_backup() {
     let mut old = Testnet::running(4, ORDERING);
     append(&old.client(0), RESUME, numbers(0..3)).ok();
+    // The other three nodes may have answered without node 1.
+    old.wait_equal(1);
     survive(&mut old, 4, [0, 1]);
     within(&old, "backup saved-2 --dir node-2").ok();
     let alone = within(&old, "restore saved-1 --trust-votes --dir alone");
