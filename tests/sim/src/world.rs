@@ -180,8 +180,8 @@ pub struct World<'f> {
     drippers: NodeSet,
     /// The questions to these, by learner, asker and id.
     dripping: BTreeMap<(NodeId, NodeId, u64), twostep_engine::__private::order::Asked>,
-    /// The time of the last request for a window of empty decrees. A node sends one before it erases or
-    /// mends its journal.
+    /// A node last asked for a window of empty decrees at this time. The node needs that window to erase
+    /// expired decrees, or to supersede corrupt records in its journal.
     window_wanted_at: Option<Time>,
     /// The decrees whose last copy a fault or a change has taken before any repair.
     forfeited: BTreeSet<u64>,
