@@ -4,6 +4,7 @@
 mod causes;
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -16,12 +17,26 @@ use crate::support::{Testnet, eventually, run, twostep};
 
 const RECORD: &str = "state-machine.toml";
 
-/// All stored files below a folder. A start adds a mark to a journal, so only the length counts there.
+/// Whether a node was still making this file when it ended. The manual lets any start remove it.
+fn is_unfinished(path: &Path) -> bool {
+    let bytes_of = |ending| Some(path.with_extension(ending).metadata().ok()?.len());
+    match path.extension().and_then(OsStr::to_str) {
+        Some("new" | "part") => true,
+        Some("notes" | "bodies") => bytes_of("notes").unwrap_or(0) == 0,
+        Some("certificate" | "manifest") => bytes_of("chunks").is_none(),
+        _ => path.ends_with("journal/next"),
+    }
+}
+
+/// All finished files below a folder. A start adds a mark to a journal, so only the length counts there.
 fn stored(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in folder.read_dir().unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
+        if is_unfinished(&path) {
+            continue;
+        }
         if path.is_dir() {
             files.extend(stored(&path));
         } else if folder.ends_with("journal") || name.ends_with(".bodies") {
@@ -36,10 +51,7 @@ fn stored(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Runs `start`, after which each certified or kept file must be as it was.
 fn assert_untouched(folder: &Path, start: impl FnOnce()) {
-    let mut before = stored(folder);
-    // What nobody has certified is made again.
-    let is_sealed = |path: &Path| path.with_extension("chunks").exists();
-    before.retain(|path, _| !path.parent().unwrap().ends_with("snapshots") || is_sealed(path));
+    let before = stored(folder);
     start();
     let after = stored(folder);
     for (path, bytes) in before {
@@ -132,6 +144,27 @@ fn a_node_that_cannot_use_a_file_names_it_and_keeps_all() {
         ".notes",
     ];
     refuses_each(&mut filled(""), &kinds);
+}
+
+#[test]
+#[ignore = "in .ci/run"]
+fn a_refused_start_keeps_all_but_a_part_that_a_killed_node_has_only_begun() {
+    let mut testnet = filled("");
+    let saboteur = Saboteur::new();
+    testnet.kill(3);
+    let folder = testnet.node(3);
+    let begun = folder.join(format!("order/{:020}", 1_000_000));
+    for kind in [".notes", "journal/manifest"] {
+        fs::write(begun.with_extension("notes"), "").unwrap();
+        fs::write(begun.with_extension("bodies"), "").unwrap();
+        let file = newest(&folder, kind);
+        assert_untouched(&folder, || {
+            saboteur.refuses(testnet.node_command(3, ""), &file, Cause::ReadError);
+        });
+    }
+    assert!(!begun.with_extension("notes.damaged").exists());
+    testnet.restart(3..4);
+    assert_has_all(&testnet);
 }
 
 #[test]

@@ -29,8 +29,8 @@ pub(super) struct Found {
     /// The decrees before `last` that its part lacks. A power cut can lose a write and keep later
     /// ones.
     pub holes: RangeSet<u64>,
-    /// The parts after `last`. A power cut or corruption has left them no intact decree.
-    corrupt: Vec<u64>,
+    /// The parts after `last`, which have no intact decree.
+    useless: Vec<u64>,
 }
 
 /// How much of the last part a search reads.
@@ -59,8 +59,8 @@ pub(crate) fn has_requests_after(node: &Path, after: u64) -> bool {
 }
 
 impl Found {
-    /// Reads the order and sets corrupt trailing parts aside, because the node saves their decrees
-    /// again. A read error leaves the directory unchanged.
+    /// Reads the order and discards trailing parts without an intact decree, because the node saves
+    /// their decrees again. A read error leaves the directory unchanged.
     pub fn open(folder: &Path, clusters: &[ClusterFile]) -> Result<Found, FileError> {
         let found = Found::search(folder, Depth::WholePart)?;
         let is_foreign = |note: &Note| {
@@ -87,11 +87,8 @@ impl Found {
                 warn!("{path}: cannot sync it: {why}; a power cut may leave decrees to repair");
             }
         }
-        for first in &found.corrupt {
-            let path = notes_path(folder, *first);
-            Shelf::set_aside(folder, *first).map_err(cannot_use(&path))?;
-            let path = path.display();
-            warn!("{path}: it has no sound note, so the node has set it aside");
+        for first in &found.useless {
+            discard(folder, *first).map_err(cannot_use(&notes_path(folder, *first)))?;
         }
         Ok(found)
     }
@@ -125,10 +122,24 @@ impl Found {
                 }
                 break;
             }
-            found.corrupt.extend(found.parts.pop_last());
+            found.useless.extend(found.parts.pop_last());
         }
         Ok(found)
     }
+}
+
+/// Removes a part whose notes are empty, because the node ended before their first write. Sets any
+/// other part aside as corrupt.
+fn discard(folder: &Path, first: u64) -> io::Result<()> {
+    let [notes, bodies] = paths(folder, first);
+    if file_system::metadata(&notes)?.bytes == 0 {
+        file_system::remove_if_present(&notes)?;
+        return file_system::remove_if_present(&bodies);
+    }
+    Shelf::set_aside(folder, first)?;
+    let notes = notes.display();
+    warn!("{notes}: it has no sound note, so the node has set it aside");
+    Ok(())
 }
 
 /// Finds the intact decrees of a part. Skips reading bodies in a linked segment, because they were

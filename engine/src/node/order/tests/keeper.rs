@@ -1,7 +1,42 @@
-//! What the keeper saves while the start may still refuse the program.
+//! What a start does with the last part, and what the keeper saves while the start may still refuse
+//! the program.
 
 use super::disk::damage;
-use super::scene::{SECOND, SMALL, Scene};
+use super::scene::{Learner, SECOND, SMALL, Scene};
+use crate::disk::aside::former_name;
+use crate::disk::file_system;
+
+/// The names of the files that a start has set aside.
+fn set_aside(learner: &Learner) -> Vec<String> {
+    let mut names = file_system::list(&learner.upkeep.shelf.folder).unwrap();
+    names.retain(|name| former_name(name).is_some());
+    names
+}
+
+#[test]
+fn a_part_that_a_killed_node_has_only_begun_is_no_damage() {
+    let scene = Scene::new(5, SMALL);
+    scene.store(0, 1..4);
+    let begun = scene.store(0, 4..4);
+    let learner = scene.starting(0);
+    assert_eq!(set_aside(&learner), [""; 0]);
+    assert!(!begun.iter().any(|path| file_system::exists(path)));
+
+    scene.add_journal(&learner);
+    scene.execute(&learner, 1..6);
+    learner.upkeep.order.on_started();
+    scene.wait(2 * SECOND);
+    assert_eq!(scene.missing_at(&learner), [0; 0]);
+}
+
+#[test]
+fn a_last_part_with_only_corrupt_notes_is_set_aside() {
+    let scene = Scene::new(5, SMALL);
+    scene.store(0, 1..4);
+    let [notes, _] = scene.store(0, 4..5);
+    damage(&notes, 50);
+    assert_eq!(set_aside(&scene.starting(0)).len(), 2);
+}
 
 #[test]
 fn no_results_reach_the_order_before_the_start_has_succeeded() {
