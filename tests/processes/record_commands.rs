@@ -257,6 +257,8 @@ fn a_keyed_batch_has_up_to_65536_operations() {
     let testnet = Testnet::running(4, "--order --compression");
     let client = testnet.client(0);
     change(&testnet, "set request_bytes_max=2MB");
+    // Some nodes may still serve the old epoch. A fresh read tells the client of the new one.
+    assert_eq!(raw(&testnet, ""), "");
     let batch = |count| append(&client, "--key k --json", "x\n".repeat(count));
     assert_fails(&batch(65_537), 65, "line 65537: a batch has at most");
     assert_eq!(batch(65_536).ok().json()["count"], 65_536);

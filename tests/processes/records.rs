@@ -123,7 +123,12 @@ fn appends_go_on_while_admins_turn_compression_on_and_off_and_lower_the_limit() 
     let testnet = Testnet::running(4, "--order");
     let pool = connect(&testnet.client(0));
     let usage = || {
-        let shown = testnet.wait_equal(0)["counters"].clone();
+        // Other nodes may have answered the last append before node 0 has executed it.
+        let newest = within(pool.order_ends()).unwrap().newest().decree.0;
+        testnet.wait_until(0, "is current", |it| {
+            it["executed"].as_u64() >= Some(newest)
+        });
+        let shown = testnet.wait_status(0)["counters"].clone();
         let all = shown.as_object().unwrap().iter();
         let own = all.filter(|(name, _)| name.ends_with(".appended_bytes"));
         own.map(|(_, bytes)| bytes.as_u64().unwrap()).sum::<u64>()
@@ -184,7 +189,7 @@ fn offsets_begin_with_version_5_and_no_restore_gives_one_out_twice() {
     assert_eq!([ends.oldest_offset(), ends.next_offset()], [Some(first); 2]);
     assert!(first > 1 << 54);
     assert_eq!(take(&mut follower, 1)[0].offset, Some(first));
-    // Only f+1 backups of a stopped cluster are sure to hold each acknowledged operation.
+    // The backups of f+1 nodes of a stopped cluster hold each acknowledged operation.
     survive(&mut old, 4, [0, 1]);
     old.restart(0..4);
     let saved = format!("{0}/saved-0 {0}/saved-1", old.dir.path().display());

@@ -17,7 +17,7 @@ use crate::support::{Testnet, eventually, run, twostep};
 
 const RECORD: &str = "state-machine.toml";
 
-/// Whether a node was still making this file when it ended. The manual lets any start remove it.
+/// Whether a node was still making this file when it ended, so that nothing depends on it.
 fn is_unfinished(path: &Path) -> bool {
     let bytes_of = |ending| Some(path.with_extension(ending).metadata().ok()?.len());
     match path.extension().and_then(OsStr::to_str) {
@@ -50,15 +50,16 @@ fn stored(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Runs `start`, after which each certified or kept file must be as it was.
-fn assert_untouched(folder: &Path, start: impl FnOnce()) {
+fn assert_untouched<T>(folder: &Path, start: impl FnOnce() -> T) -> T {
     let before = stored(folder);
-    start();
+    let ended = start();
     let after = stored(folder);
     for (path, bytes) in before {
         // The node may save notes that it had not saved when it ended.
         let is_kept = |now: &Vec<u8>| now.starts_with(&bytes);
         assert!(after.get(&path).is_some_and(is_kept), "{}", path.display());
     }
+    ended
 }
 
 /// The last file below `folder` whose path has `part`.
@@ -162,7 +163,9 @@ fn a_refused_start_keeps_all_but_a_part_that_a_killed_node_has_only_begun() {
             saboteur.refuses(testnet.node_command(3, ""), &file, Cause::ReadError);
         });
     }
-    assert!(!begun.with_extension("notes.damaged").exists());
+    for ending in ["notes", "bodies", "notes.damaged", "bodies.damaged"] {
+        assert!(!begun.with_extension(ending).exists(), "{ending}");
+    }
     testnet.restart(3..4);
     assert_has_all(&testnet);
 }
@@ -180,17 +183,22 @@ fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
     for flags in ["", "--state disk"] {
         at_one_and_at_all(&mut filled(flags), |testnet, node| {
             let (folder, wrong) = (testnet.node(node), "--state memory --state-machine null");
-            let refuses = |words| {
-                assert_untouched(&folder, || {
-                    run(testnet.node_command(node, wrong)).refused(words);
-                });
-            };
-            refuses("state-machine.toml: the cluster runs the key-value store");
+            let start = || assert_untouched(&folder, || run(testnet.node_command(node, wrong)));
+            start().refused("state-machine.toml: the cluster runs the key-value store");
             fs::remove_file(folder.join(RECORD)).unwrap();
-            refuses(match testnet.status(0) {
-                Some(_) => "the cluster runs the key-value store",
-                None => ".chunks: this snapshot is sound, but this program cannot read it",
-            });
+            let by_cluster = "the cluster runs the key-value store";
+            let by_snapshot = ".chunks: this snapshot is sound, but this program cannot read it";
+            if testnet.status(0).is_none() {
+                start().refused(by_snapshot);
+            } else {
+                // A start waits only briefly for the other nodes, and then relies on its snapshot.
+                eventually("the cluster answers a start in time", || {
+                    let ended = start();
+                    let is_told = ended.stderr.contains(by_cluster);
+                    ended.refused(if is_told { by_cluster } else { by_snapshot });
+                    is_told.then_some(())
+                });
+            }
             assert!(!folder.join(RECORD).exists());
         });
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use rangemap::RangeSet;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::part::{self, Part, notes_path};
 use super::part_writer::paths;
@@ -134,7 +134,11 @@ fn discard(folder: &Path, first: u64) -> io::Result<()> {
     let [notes, bodies] = paths(folder, first);
     if file_system::metadata(&notes)?.bytes == 0 {
         file_system::remove_if_present(&notes)?;
-        return file_system::remove_if_present(&bodies);
+        // If this fails, the keeper replaces the file, or the next sweep removes it.
+        let _ = file_system::remove_file(&bodies);
+        let notes = notes.display();
+        info!("{notes}: it is empty, so the node has removed this unfinished part");
+        return Ok(());
     }
     Shelf::set_aside(folder, first)?;
     let notes = notes.display();
