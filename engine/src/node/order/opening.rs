@@ -128,11 +128,13 @@ impl Found {
     }
 }
 
-/// Removes a part whose notes are empty, because the node ended before their first write. Sets any
-/// other part aside as corrupt.
+/// Removes a part that the node has only begun: its notes are empty, and its bodies are empty or have
+/// another name, such as that of the journal's segment. Sets any other part aside as corrupt.
 fn discard(folder: &Path, first: u64) -> io::Result<()> {
     let [notes, bodies] = paths(folder, first);
-    if file_system::metadata(&notes)?.bytes == 0 {
+    let loses_no_body =
+        file_system::metadata(&bodies).is_ok_and(|it| it.bytes == 0 || it.links > 1);
+    if loses_no_body && file_system::metadata(&notes)?.bytes == 0 {
         file_system::remove_if_present(&notes)?;
         // If this fails, the keeper replaces the file, or the next sweep removes it.
         let _ = file_system::remove_file(&bodies);

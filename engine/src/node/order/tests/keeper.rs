@@ -1,10 +1,17 @@
 //! What a start does with the last part, and what the keeper saves while the start may still refuse
 //! the program.
 
+use std::path::Path;
+
 use super::disk::damage;
 use super::scene::{Learner, SECOND, SMALL, Scene};
 use crate::disk::aside::former_name;
-use crate::disk::file_system;
+use crate::disk::file_system::{self, Access};
+
+fn truncate(path: &Path) {
+    let file = file_system::open(path, Access::Write).unwrap();
+    file.set_len(0).unwrap();
+}
 
 /// The names of the files that a start has set aside.
 fn set_aside(learner: &Learner) -> Vec<String> {
@@ -18,6 +25,7 @@ fn a_part_that_a_killed_node_has_only_begun_is_no_damage() {
     let scene = Scene::new(5, SMALL);
     scene.store(0, 1..4);
     let begun = scene.store(0, 4..4);
+    begun.iter().for_each(|path| truncate(path));
     let learner = scene.starting(0);
     assert_eq!(set_aside(&learner), [""; 0]);
     assert!(!begun.iter().any(|path| file_system::exists(path)));
@@ -36,6 +44,20 @@ fn a_last_part_with_only_corrupt_notes_is_set_aside() {
     let [notes, _] = scene.store(0, 4..5);
     damage(&notes, 50);
     assert_eq!(set_aside(&scene.starting(0)).len(), 2);
+}
+
+#[test]
+fn bodies_whose_notes_were_lost_are_set_aside_unless_another_name_keeps_them() {
+    let scene = Scene::new(5, SMALL);
+    let [notes, _] = scene.store(0, 1..6);
+    truncate(&notes);
+    assert_eq!(set_aside(&scene.starting(0)).len(), 2);
+
+    let [notes, bodies] = scene.store(1, 1..6);
+    truncate(&notes);
+    file_system::link(&bodies, &scene.folder(1).join("segment")).unwrap();
+    assert_eq!(set_aside(&scene.starting(1)), [""; 0]);
+    assert!(!file_system::exists(&bodies));
 }
 
 #[test]
