@@ -328,7 +328,7 @@ pub mod order {
     use crate::execution::changes::Keys;
     use crate::execution::executor::Executor;
     pub use crate::order::awaited_change::{AwaitedChange, ChangeStep};
-    pub use crate::order::held::Held;
+    pub use crate::order::held::{Head, Held, Stripe};
     pub use crate::order::inquiry::Inquiry;
     pub use crate::order::links::{Asked, Links, Progress, Replier};
     use crate::order::reader::{Read, Reader};
@@ -400,7 +400,7 @@ pub mod order {
         reader.step(links, true)
     }
 
-    /// A decree that f+1 learners have executed.
+    /// A decree that is known to be decided.
     pub fn served(follower: &Follower<'_>) -> Decree {
         follower.served_decree()
     }

@@ -102,7 +102,7 @@ impl Pool {
             .all_bytes
             .fetch_add(capacity, Ordering::Relaxed);
         Arc::new(Block {
-            bytes: vec![0; capacity].into_boxed_slice(),
+            bytes: vec![0; capacity],
             home: Arc::downgrade(&self.free_lists),
         })
     }
@@ -218,10 +218,15 @@ impl Body {
     }
 
     /// Takes over `bytes`, outside any pool. For cold paths and tests.
-    pub fn from_vec(bytes: Vec<u8>) -> Self {
+    pub fn from_vec(mut bytes: Vec<u8>) -> Self {
+        bytes.shrink_to_fit();
+        Self::with_capacity_of(bytes)
+    }
+
+    fn with_capacity_of(bytes: Vec<u8>) -> Self {
         let len = bytes.len();
         let block = Block {
-            bytes: bytes.into_boxed_slice(),
+            bytes,
             home: Weak::new(),
         };
         Self {
@@ -307,7 +312,7 @@ impl fmt::Debug for Body {
 }
 
 struct Block {
-    bytes: Box<[u8]>,
+    bytes: Vec<u8>,
     /// Weak, because the pool's free lists contain blocks. A strong handle would keep the pool
     /// alive for ever.
     home: Weak<FreeLists>,

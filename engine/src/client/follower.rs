@@ -297,9 +297,11 @@ impl Follower<'_> {
         self.following.held_bytes() + self.first.iter().map(bytes).sum::<usize>()
     }
 
-    /// A decree that f+1 learners have executed.
+    /// A decree that is known to be decided. The follower may be ahead of what the learners have learned.
     pub(crate) fn served_decree(&self) -> Decree {
-        Decree(self.following.reader.reached.unwrap_or(0))
+        let reader = &self.following.reader;
+        let reached = reader.reached.map(|it| it.max(reader.next_decree() - 1));
+        Decree(reached.unwrap_or(0))
     }
 
     /// The follower has delivered all operations below this decree.

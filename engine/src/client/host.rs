@@ -20,8 +20,8 @@ use twostep_crypto::Identity;
 use twostep_net::__private::tells_of_revocation;
 use twostep_net::pool::Pool;
 use twostep_net::{
-    Address, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError,
-    Reactor, ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
+    Address, Body, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net,
+    NetError, Reactor, ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
 };
 
 use super::epochs::{Cluster, NodeKeys, change_links, dial};
@@ -527,8 +527,8 @@ struct Sink<'a> {
     outgoing_hook: &'a mut Option<Box<dyn OutgoingHook>>,
 }
 
-impl ClientEffects for Sink<'_> {
-    fn send(&mut self, to: NodeSet, message: &Message<'_>) {
+impl Sink<'_> {
+    fn send_message(&mut self, to: NodeSet, message: &Message<'_>, bundle: Option<&Body>) {
         let net = &mut *self.net;
         if let Some(hook) = self.outgoing_hook {
             return hook.alter(self.leader, to, message, &mut |to, bytes| {
@@ -539,13 +539,24 @@ impl ClientEffects for Sink<'_> {
                 }
             });
         }
-        let encoded = self.encoder.encode(message);
+        let mut encoded = self.encoder.encode(message);
+        encoded.shared = encoded.shared.or(bundle);
         for node in to.iter() {
             if let Some(link) = net.link_to(node) {
                 // If the link is full, the client retransmits later.
                 let _ = encoded.send(net, link);
             }
         }
+    }
+}
+
+impl ClientEffects for Sink<'_> {
+    fn send(&mut self, to: NodeSet, message: &Message<'_>) {
+        self.send_message(to, message, None);
+    }
+
+    fn __send_shared(&mut self, to: NodeSet, message: &Message<'_>, bundle: &Body) {
+        self.send_message(to, message, Some(bundle));
     }
 
     fn opened(&mut self, session: SessionHandle, token: u64, result: Result<SessionId, OpenError>) {

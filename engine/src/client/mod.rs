@@ -225,6 +225,11 @@ pub enum CallRefused {
 pub trait ClientEffects {
     /// Sends a message to these nodes.
     fn send(&mut self, to: NodeSet, message: &Message<'_>);
+    /// The same for a `Submit` whose bundle has a buffer that links can share.
+    #[doc(hidden)]
+    fn __send_shared(&mut self, to: NodeSet, message: &Message<'_>, _bundle: &twostep_net::Body) {
+        self.send(to, message);
+    }
     /// A session has opened, or failed to open. After a failure its handle is void.
     fn opened(&mut self, session: SessionHandle, token: u64, result: Result<SessionId, OpenError>);
     /// A call has ended. `token` is the one that the host passed with the call.

@@ -37,6 +37,7 @@ mod staging;
 pub mod state_machine;
 pub(crate) mod stream;
 mod table_frame;
+mod tentative_notes;
 mod type_check;
 pub(crate) mod usage;
 

@@ -20,12 +20,14 @@ use super::retention::RetentionTable;
 use super::retention::weight::{Tally, Weight};
 use super::settings::AgreedSettings;
 use super::state_machine::SnapshotReader;
+use super::tentative_notes::TentativeNotes;
 use super::usage::UsageTable;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::disk::lock;
 use crate::message::batch::Batch;
 use crate::platform::wait_until;
+use crate::protocol::vote::Vote;
 use crate::types::{Decree, Digest, Timestamp};
 
 /// What a decree costs beside its body, with the unused part of a small buffer. Bytes.
@@ -60,7 +62,7 @@ struct Watched {
     changed: Condvar,
     /// [`Recent::saved`], for a loop that takes no lock.
     saved: AtomicU64,
-    /// It rises with each decree, and each snapshot that takes their place.
+    /// It rises with each decree, each tentative one, and each snapshot that takes their place.
     steps: AtomicU64,
     /// Of the task that saves notes.
     saver: Mutex<Option<WakeUp>>,
@@ -78,6 +80,8 @@ pub struct Recent {
     bytes: usize,
     bytes_max: usize,
     pub executed: u64,
+    /// The decrees after that one.
+    pub(crate) tentative: TentativeNotes,
     /// Those of that decree.
     pub(crate) results: Option<Digest>,
     /// The count after that decree.
@@ -119,13 +123,16 @@ impl RecentDecrees {
         self.next.cluster = configuration.cluster().0;
         self.next.epoch = configuration.epoch().0;
         self.next.release = configuration.release();
-        self.shared.lock().needed = configuration.base().0;
+        let mut recent = self.shared.lock();
+        recent.needed = configuration.base().0;
+        recent.tentative.clear();
     }
 
     /// Execution goes on after a snapshot of this decree.
     pub fn resume(&mut self, decree: Decree, clients: &Arc<ClientDirectory>) {
         let mut recent = self.shared.lock();
         recent.decrees.clear();
+        recent.tentative.clear();
         recent.results = None;
         recent.offsets = self.offsets.take().unwrap_or_default();
         recent.replaced = recent.replaced.max(recent.executed);
@@ -161,6 +168,41 @@ impl RecentDecrees {
         assembled.sort_unstable_by_key(|(index, _)| *index);
     }
 
+    /// Whether followers get each operation of the next decree as its body has it.
+    pub(crate) fn is_note_plain(&self) -> bool {
+        self.next.skipped.is_empty() && self.next.assembled.is_empty()
+    }
+
+    /// The state machine has executed this decree before its decision. Its note will be plain.
+    pub(crate) fn add_tentative(
+        &mut self,
+        when: (Decree, Timestamp),
+        (batch, length): (&Batch, usize),
+    ) {
+        let note = self.plain_note(when, (batch, length));
+        let batch = batch.clone();
+        self.shared
+            .lock()
+            .tentative
+            .add(ExecutedDecree { note, batch });
+    }
+
+    fn plain_note(
+        &self,
+        (decree, time): (Decree, Timestamp),
+        (batch, length): (&Batch, usize),
+    ) -> Note {
+        Note {
+            decree: decree.0,
+            time: time.0,
+            value: batch.value().0.0,
+            length,
+            skipped: Vec::new(),
+            assembled: Vec::new(),
+            ..self.next
+        }
+    }
+
     /// What the next decree counts, once all its requests are executed.
     pub(crate) fn weight(&self, batch: &Batch, length: usize) -> Weight {
         Weight::of(&self.next, batch, length, self.tally)
@@ -187,13 +229,9 @@ impl RecentDecrees {
         (before, outcome): (Option<Digest>, Digest),
     ) -> Digest {
         let note = Note {
-            decree: decree.0,
-            time: time.0,
-            value: batch.value().0.0,
-            length,
             skipped: std::mem::take(&mut self.next.skipped),
             assembled: std::mem::take(&mut self.next.assembled),
-            ..self.next
+            ..self.plain_note((decree, time), (batch, length))
         };
         let link = before.map(|before| Link { before, outcome });
         let linked = link.and_then(|link| {
@@ -210,6 +248,7 @@ impl RecentDecrees {
         if !Arc::ptr_eq(&recent.clients, clients) {
             recent.clients = Arc::clone(clients);
         }
+        recent.tentative.on_executed(decree.0);
         recent.queue(&note, link);
         if recent.bytes_max > 0 {
             let batch = batch.clone();
@@ -352,6 +391,14 @@ impl SharedDecrees {
     /// Only the executor changes it.
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         lock(&self.0.history)
+    }
+
+    /// The node has answered tentatively with this vote, whose value names the chain. Followers get the note.
+    pub(crate) fn on_tentative_answer(&self, vote: Vote) {
+        let mut recent = self.lock();
+        if recent.tentative.on_answered(vote) {
+            self.on_step(&mut recent);
+        }
     }
 
     fn on_step(&self, recent: &mut Recent) {

@@ -213,6 +213,14 @@ impl Index {
         let learned = all[place.ok()?];
         (learned.value == value).then_some(learned.place)
     }
+
+    /// Whether one of the `count` decrees after this one has its body in a segment before `segment`.
+    pub(crate) fn returns_below(&self, segment: u64, decree: Decree, count: usize) -> bool {
+        let all = lock(&self.learned);
+        let next = all.partition_point(|learned| learned.decree <= decree);
+        let mut later = all.range(next..).take(count);
+        later.any(|learned| learned.place.segment < segment)
+    }
 }
 
 /// The body in the bytes that were read from this place, if they are a sound entry.

@@ -12,6 +12,7 @@
 //! | `reader`, `digests`, `decrees` | digests from f+1 learners, and then their decrees |
 //! | `held`, `subscription` | questions that learners hold until something changes; where a client has one |
 //! | `tail`, `awaited_change` | each new decree as it is decided; the next change of some keys |
+//! | `note_tally`, `sources` | when a current follower believes a note; who sends it the bodies |
 //! | `summaries` | the same digests from one learner, if they lead to known results |
 //! | `snapshot_pieces` | the pieces of a certified snapshot, from any learners |
 //! | `replay` | executes what was read, and compares the results with certified checkpoints |
@@ -30,10 +31,12 @@ pub(crate) mod inquiry;
 mod learner_links;
 pub(crate) mod links;
 pub mod messages;
+mod note_tally;
 pub mod reader;
 pub mod replay;
 pub(crate) mod request;
 pub(crate) mod snapshot_pieces;
+mod sources;
 mod subscription;
 pub(crate) mod summaries;
 pub(crate) mod survey;

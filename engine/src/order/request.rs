@@ -56,6 +56,7 @@ mod tests {
     use super::*;
     use crate::execution::changes::Keys;
     use crate::order::direct::Step;
+    use crate::order::held::Stripe;
     use crate::order::messages::Topic;
 
     const ID: u64 = 0x0102;
@@ -139,6 +140,8 @@ mod tests {
             has_bodies: true,
             is_anew: false,
             decompresses: false,
+            is_tentative: false,
+            stripe: Stripe::default(),
         };
         let change = Held::Change {
             keys: Keys::new(5, b"ab", true),

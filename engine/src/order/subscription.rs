@@ -1,5 +1,6 @@
 //! The learners that hold one question of a client. They are f more than must agree, and each one that has
-//! failed gets a substitute. The leader is among them only if the others are too few.
+//! failed gets a substitute. The leader is among them only if the others are too few. While learners answer
+//! tentatively, a follower asks all of them, because it needs n − f votes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub(super) struct Subscription {
     view: Option<(u32, NodeId)>,
     pub quorum: usize,
     f: usize,
+    /// Until then it asks all learners.
+    asks_all_until: Time,
     /// All learners, in the order in which it chooses them.
     ranked: Vec<NodeId>,
     learners: BTreeMap<NodeId, Learner>,
@@ -50,6 +53,7 @@ impl Subscription {
             view: None,
             quorum: usize::MAX,
             f: 0,
+            asks_all_until: Time(0),
             ranked: Vec::new(),
             learners: BTreeMap::new(),
         }
@@ -78,7 +82,7 @@ impl Subscription {
         }
         let (mut chosen, mut sound) = (NodeSet::EMPTY, 0);
         for &node in &self.ranked {
-            if sound < self.quorum + self.f {
+            if sound < self.quorum + self.f || now < self.asks_all_until {
                 let learner = self.learners.entry(node).or_default();
                 learner.needed_at = now;
                 learner.has_failed |= learner
@@ -106,6 +110,11 @@ impl Subscription {
             learner.due = now + RENEW_EVERY;
             ask(*node, !std::mem::replace(&mut learner.is_in_step, true));
         }
+    }
+
+    /// A learner has answered tentatively.
+    pub fn ask_all(&mut self, now: Time) {
+        self.asks_all_until = now + RENEW_EVERY;
     }
 
     /// Makes all due that have not failed.
@@ -167,10 +176,6 @@ impl Subscription {
     pub fn sound(&self) -> impl Iterator<Item = NodeId> + Clone {
         let sound = self.learners.iter().filter(|(_, one)| !one.has_failed);
         sound.map(|(node, _)| *node)
-    }
-
-    pub fn leader(&self) -> Option<NodeId> {
-        self.view.map(|(_, leader)| leader)
     }
 
     /// If not, the client must poll. Up to f holders may send receipts, but execute nothing.

@@ -1,10 +1,10 @@
 //! Gets each new decree as the learners execute it: digests from all that hold the question, and the body
-//! from one of them, the *source*. The [`Reader`] mends whatever goes wrong.
+//! from one of them, its *source*. The [`Reader`] mends whatever goes wrong.
 //!
 //! | event | rule |
 //! |---|---|
-//! | f+1 digests are equal, and the body fits | the follower has the decree |
-//! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and another learner becomes the source |
+//! | enough digests are equal (`note_tally.rs`), and the body fits | the follower has the decree |
+//! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and the source is suspended (`sources.rs`) |
 //! | a body was late | it waits twice as long for the next ones, until all have been quick for a while |
 //! | the source is still sending earlier bodies then | that time does not count, up to a bound |
 //! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
@@ -16,18 +16,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use twostep_net::pool::Body;
+use twostep_protocol::__private::Rule;
 
 use super::decrees::check;
-use super::held::{Held, RENEW_EVERY};
+use super::held::{Head, Held, RENEW_EVERY};
 pub(crate) use super::links::PAUSE;
-use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX, number};
+use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX};
+use super::note_tally::{NoteTally, Thresholds};
 use super::reader::Reader;
+use super::sources::Sources;
 use super::subscription::{Subscription, View};
 use crate::configuration::Limits;
-use crate::equal_answers::EqualAnswers;
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
-use crate::types::{NodeId, NodeSet, Time};
+use crate::types::{NodeId, Time};
 
 /// The bodies that may be on their way, by the size of recent ones. It keeps twice as many.
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
@@ -57,15 +59,17 @@ pub struct Tail {
     /// Of recent decrees.
     bytes_each: usize,
     window_bytes: usize,
-    /// Each with the time at which f+1 were equal.
-    digests: BTreeMap<u64, (EqualAnswers<NoteDigest>, Option<Time>)>,
+    /// None before the first step.
+    thresholds: Option<Thresholds>,
+    digests: BTreeMap<u64, NoteTally>,
     /// The next decree that each learner will send.
     expected: BTreeMap<NodeId, u64>,
-    source: Option<NodeId>,
-    turn: usize,
-    /// Notes and bodies from the source, unchecked. Empty if it sent only the digest.
+    sources: Sources,
+    /// Notes and bodies from their sources, unchecked. Empty if the source sent only the digest.
     bodies: BTreeMap<u64, Body>,
     body_bytes: usize,
+    /// The last decree that it has left to the reader.
+    fetched: u64,
     has_receipt: bool,
     /// How long it waits for a body. That grows on slow links.
     patience: Duration,
@@ -86,12 +90,13 @@ impl Tail {
             renews_at: reader.next_decree(),
             bytes_each: reader.fetcher.item_bytes().unwrap_or(WINDOW_BYTES / 64),
             window_bytes: WINDOW_BYTES,
+            thresholds: None,
             digests: BTreeMap::new(),
             expected: BTreeMap::new(),
-            source: None,
-            turn: reader.turn,
+            sources: Sources::new(reader.turn),
             bodies: BTreeMap::new(),
             body_bytes: 0,
+            fetched: 0,
             has_receipt: false,
             patience: PAUSE,
             calm_since: Time(0),
@@ -126,19 +131,19 @@ impl Tail {
             return;
         };
         let rest = &mut &bytes[..];
-        let Some(decree) = number(rest) else {
+        let (Some(Head { decree, vote }), Some(thresholds)) = (Head::take(rest), &self.thresholds)
+        else {
             return;
         };
         let digest: Option<NoteDigest> = rest.first_chunk().copied();
-        let after = decree.saturating_add(digest.is_some().into());
-        if decree
-            > self
-                .expected
-                .insert(node, after)
-                .unwrap_or(0)
-                .max(self.next)
-        {
-            self.subscription.begin_anew(node);
+        if vote.is_some() {
+            self.subscription.ask_all(now);
+        } else {
+            let after = decree + u64::from(digest.is_some());
+            let expected = self.expected.insert(node, after).unwrap_or(0);
+            if decree > expected.max(self.next) {
+                self.subscription.begin_anew(node);
+            }
         }
         let Some(digest) = digest else {
             self.has_receipt |= self.subscription.on_receipt(node, now);
@@ -147,15 +152,18 @@ impl Tail {
         if !(self.next..self.next + DECREES_MAX).contains(&decree) {
             return;
         }
-        let (digests, agreed_at) = self.digests.entry(decree).or_default();
-        digests.add(node, digest);
-        if digests.senders(|other| *other == digest).len() >= self.subscription.quorum {
-            agreed_at.get_or_insert(now);
-        }
-        let body = Body::from_vec(bytes).slice(size_of::<u64>() + size_of::<NoteDigest>()..);
-        // A new source sends bodies only after its receipt.
-        let counts = !body.is_empty() || !self.subscription.awaits(node);
-        if self.source == Some(node) && counts && self.body_bytes < 2 * self.window_bytes {
+        let tally = self.digests.entry(decree).or_default();
+        tally.add(node, vote, digest, thresholds, now);
+        let body_at = bytes.len() - rest.len() + size_of::<NoteDigest>();
+        // A new source sends bodies only after its receipt. A body that came with a tentative answer does
+        // not come again.
+        let counts = body_at < bytes.len()
+            || !self.subscription.awaits(node) && !self.bodies.contains_key(&decree);
+        if self.sources.of(decree) == Some(node)
+            && counts
+            && self.body_bytes < 2 * self.window_bytes
+        {
+            let body = Body::from_vec(bytes).slice(body_at..);
             self.body_bytes += body.len();
             self.body_bytes -= self.bodies.insert(decree, body).map_or(0, |old| old.len());
         }
@@ -170,6 +178,7 @@ impl Tail {
     ) -> TailStep {
         if self.subscription.enter((view, now), &mut ask) {
             (self.digests, self.expected) = Default::default();
+            self.thresholds = Some(Thresholds::of(&view.0));
         }
         self.window_bytes = WINDOW_BYTES.min(reader.fetcher.bounds.window_bytes / 2);
         self.advance(reader.next_decree());
@@ -180,7 +189,8 @@ impl Tail {
             reader.go_to(self.next);
             Some(now)
         };
-        self.ask_due(now, ask);
+        self.choose_sources(view, now);
+        self.ask_due(view, now, ask);
         reader.reached = self.subscription.reached();
         let is_news = std::mem::take(&mut self.has_receipt) && reader.reached.is_some();
         match next {
@@ -203,9 +213,7 @@ impl Tail {
     }
 
     fn agreed(&self, decree: u64) -> Option<(NoteDigest, Time)> {
-        let (digests, agreed_at) = self.digests.get(&decree)?;
-        let (digest, _) = digests.agreed(self.subscription.quorum, |digest| Some(*digest))?;
-        Some((digest, (*agreed_at)?))
+        self.digests.get(&decree)?.agreed
     }
 
     fn take(&mut self, limits: &Limits, now: Time) -> Vec<ExecutedDecree> {
@@ -217,6 +225,7 @@ impl Tail {
         {
             taken += bytes.len();
             self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
+            self.sources.on_body(self.bytes_each);
             if now.since(agreed_at) >= self.patience / 4 {
                 self.calm_since = now;
             } else if now.since(self.calm_since) >= CALM {
@@ -250,15 +259,27 @@ impl Tail {
             }
             let row = (self.next..).map_while(|decree| self.agreed(decree));
             let digests: VecDeque<_> = row.map(|(digest, ..)| digest).collect();
-            reader.fetch(digests, self.source);
+            let source = self.sources.of(self.next);
+            reader.fetch(digests, source);
             // If the reader fails, too, it asks all learners.
-            self.digests.remove(&self.next);
-            self.digests.entry(self.next).or_default();
-            self.change_source();
+            self.digests.insert(self.next, NoteTally::default());
+            self.fetched = self.next;
+            if let Some(source) = source {
+                self.sources.suspend(source, now);
+                self.subscription.begin_anew(source);
+                self.bodies
+                    .retain(|decree, _| self.sources.of(*decree) != Some(source));
+                self.body_bytes = self.bodies.values().map(|body| body.len()).sum();
+            }
             return None;
         }
         let is_held = self.is_held();
-        if is_held && !self.digests.contains_key(&self.next) {
+        // A tentative answer alone does not say that the decree will be decided.
+        let is_claimed = self
+            .digests
+            .get(&self.next)
+            .is_some_and(NoteTally::is_claimed);
+        if is_held && !is_claimed && self.fetched != self.next {
             self.heard_at = None;
             return Some(now + RENEW_EVERY);
         }
@@ -271,41 +292,35 @@ impl Tail {
         None
     }
 
-    fn change_source(&mut self) {
-        let mut others: NodeSet = self.subscription.sound().collect();
-        self.source.into_iter().for_each(|node| others.remove(node));
-        if let Some(leader) = self.subscription.leader().filter(|_| others.len() > 1) {
-            others.remove(leader);
+    fn choose_sources(&mut self, (configuration, leader): &View, now: Time) {
+        let sound = self.subscription.sound().collect();
+        let may_take_turns = Rule::StripedBodies.holds_in(configuration.version());
+        if self.sources.choose(sound, *leader, may_take_turns, now) {
+            self.bodies.retain(|_, body| !body.is_empty());
+            self.subscription.renew();
+            for node in self.sources.all().iter() {
+                self.subscription.begin_anew(node);
+            }
         }
-        self.turn = self.turn.wrapping_add(1);
-        self.source = others.iter().nth(self.turn % others.len().max(1));
-        (self.bodies, self.body_bytes) = Default::default();
-        self.subscription.renew();
-        self.source
-            .into_iter()
-            .for_each(|node| self.subscription.begin_anew(node));
     }
 
-    fn ask_due(&mut self, now: Time, mut ask: impl FnMut(NodeId, Held)) {
-        let is_sound = self
-            .subscription
-            .sound()
-            .any(|node| Some(node) == self.source);
-        if !is_sound && self.subscription.sound().next().is_some() {
-            self.change_source();
-        }
+    fn ask_due(&mut self, (configuration, _): &View, now: Time, mut ask: impl FnMut(NodeId, Held)) {
+        let is_tentative = Thresholds::of(configuration).can_decide(configuration.learners());
         let (from, window) = (self.next, self.window());
         if from >= self.renews_at {
             self.renews_at = from + window / 4;
             self.subscription.renew();
         }
         self.subscription.ask_due(now, |node, is_anew| {
+            let stripe = self.sources.stripe(node);
             let question = Held::Decrees {
                 from,
                 below: from + window,
-                has_bodies: self.source == Some(node),
+                has_bodies: stripe.is_some(),
                 is_anew,
                 decompresses: true,
+                is_tentative,
+                stripe: stripe.unwrap_or_default(),
             };
             ask(node, question);
         });

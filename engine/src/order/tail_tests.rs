@@ -319,7 +319,10 @@ fn the_leader_is_no_source_while_another_learner_can_be() {
     follower.tail.on_answer(follower.source, None, follower.now);
     follower.step();
     for _ in 0..6 {
-        follower.tail.change_source();
-        assert!(follower.others.contains(&follower.tail.source.unwrap()));
+        let source = follower.tail.sources.of(1).unwrap();
+        follower.tail.sources.suspend(source, follower.now);
+        follower.step();
+        let next = follower.tail.sources.of(1).unwrap();
+        assert!(next != source && follower.others.contains(&next));
     }
 }

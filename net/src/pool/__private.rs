@@ -1,6 +1,9 @@
-//! Hints for the processor's caches, and a bound of a pool. For the other crates of twostep only.
+//! Hints for the processor's caches, a bound of a pool, and lent buffers. For the other crates of twostep only.
+
+use std::sync::Arc;
 
 pub use super::bounded::window_bytes;
+use super::{Body, Source};
 
 /// The most bytes of one hint. The processor finds the rest of a longer run by itself.
 const BYTES_MAX: usize = 640;
@@ -39,4 +42,20 @@ fn hint(line: *const u8) {
         std::arch::asm!("prfm pldl1keep, [{}]", in(reg) line, options(nostack, readonly, preserves_flags));
     }
     let _ = line;
+}
+
+/// As [`Body::from_vec`], but the buffer keeps its capacity for [`reclaim`].
+pub fn lend(bytes: Vec<u8>) -> Body {
+    Body::with_capacity_of(bytes)
+}
+
+/// Takes the buffer of a body from [`lend`] back, unless a clone still uses it. The body is empty afterwards.
+pub fn reclaim(body: &mut Body) -> Option<Vec<u8>> {
+    let Source::Pooled(block) = &mut body.source else {
+        return None;
+    };
+    let block = Arc::get_mut(block).filter(|block| block.home.strong_count() == 0)?;
+    let bytes = std::mem::take(&mut block.bytes);
+    *body = Body::empty();
+    Some(bytes)
 }

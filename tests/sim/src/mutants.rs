@@ -15,6 +15,7 @@
 //! | `votes-forgotten` | a restarted node forgets its votes | restarts, and a leader that is cut off |
 //! | `syncs-ignored` | a sync reports success and does nothing | power failures |
 //! | `tentative-of-f+1` | a client believes tentative replies of f+1 nodes | in mode `lean`, a second leader that equivocates |
+//! | `tentative-notes-of-f+1` | a follower believes tentative notes of f+1 nodes | the same |
 //! | `lowest-floor` | the next read needs only the lowest decree of the equal answers to this one | a learner that says that its answers are from old states, and two that lag |
 //! | `highest-floor` | it needs the highest, also one that nobody else has reached | a learner that tells wrong decrees |
 //! | `frontier-without-disk` | a node that lost its disk tells clients a frontier | in mode `crash`, a node that gets no messages |
@@ -62,6 +63,8 @@ pub struct Mutant {
     /// Whether the cluster executes tentatively, on links that favour those answers.
     tentative: bool,
     gullible: Gullible,
+    /// Whether a follower takes tentative notes for decided ones.
+    has_gullible_follower: bool,
     /// Whether clients read much.
     reads: bool,
     /// Whether a node that lost its disk tells clients that it has voted for nothing.
@@ -167,6 +170,24 @@ pub const MUTANTS: [Mutant; 14] = [
     },
 ];
 
+/// The length of [`MUTANTS`] is part of its released type.
+const LATER_MUTANTS: [Mutant; 1] = [Mutant {
+    cut_leader: true,
+    model: Some(FaultModel::Lean),
+    tentative: true,
+    has_gullible_follower: true,
+    ..mutant(
+        "tentative-notes-of-f+1",
+        RIGHT,
+        Some((SECOND, &["equivocating-leader"])),
+    )
+}];
+
+#[doc(hidden)]
+pub fn all() -> impl Iterator<Item = &'static Mutant> {
+    MUTANTS.iter().chain(&LATER_MUTANTS)
+}
+
 const fn mutant(
     name: &'static str,
     rules: RuleSet,
@@ -183,13 +204,14 @@ const fn mutant(
         model: None,
         tentative: false,
         gullible: Gullible::No,
+        has_gullible_follower: false,
         reads: false,
         denies_votes: false,
     }
 }
 
 pub fn by_name(name: &str) -> Option<&'static Mutant> {
-    MUTANTS.iter().find(|mutant| mutant.name == name)
+    all().find(|mutant| mutant.name == name)
 }
 
 impl Mutant {
@@ -199,6 +221,7 @@ impl Mutant {
             rules: RIGHT,
             forgets: |_| false,
             gullible: Gullible::No,
+            has_gullible_follower: false,
             denies_votes: false,
             disks: match self.disks {
                 DiskFaults::PowerFailures(_) => DiskFaults::PowerFailures(DiskFate::TailLost),
@@ -466,5 +489,9 @@ impl NodeFactory for MutantNodes {
 
     fn byzantine(&self) -> NodeSet {
         self.byzantine.byzantine()
+    }
+
+    fn has_gullible_follower(&self) -> bool {
+        self.mutant.has_gullible_follower
     }
 }

@@ -19,6 +19,7 @@ mod clock_jumps;
 mod clocks;
 mod connected;
 mod copies;
+mod current_follower;
 mod day;
 mod delivery;
 mod distant;
@@ -86,6 +87,7 @@ use self::admin::Admin;
 use self::answer_times::AnswerTimes;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
+use self::current_follower::CurrentFollower;
 use self::epochs::Epochs;
 use self::judging::Judging;
 pub(crate) use self::last_reader::Unread;
@@ -146,6 +148,7 @@ pub struct World<'f> {
     members: Members,
     key_limits: KeyLimits,
     mirror: Option<SimMirror>,
+    current_follower: Option<CurrentFollower>,
     watch: Option<SimWatch>,
     /// Whether the state of each learner is in another process.
     is_external: bool,
@@ -364,6 +367,7 @@ impl<'f> World<'f> {
             members,
             key_limits: KeyLimits::STATED,
             mirror: None,
+            current_follower: None,
             watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),
             is_external,
             bounds: Bounds::of(&configuration),
@@ -434,6 +438,7 @@ impl<'f> World<'f> {
         }
         if world.scenario.scale.is_none() {
             world.mirror = world.draw_mirror(seed);
+            world.draw_current_follower(seed);
         }
         if has_operator {
             world.draw_distance(seed);
@@ -470,6 +475,7 @@ impl<'f> World<'f> {
         let handled = handled.and_then(|()| self.salvage_if_due());
         handled.map_err(|finding| self.violation(finding))?;
         self.tend_mirror();
+        self.tend_current_follower();
         self.tend_watch();
         Ok(true)
     }

@@ -11,7 +11,6 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, RecordSeq};
 use twostep_sim::factory::{Honest, NodeFactory, replica, with_rules};
-use twostep_sim::mutants::MUTANTS;
 use twostep_sim::pass_on;
 use twostep_sim::rules::{LEARN_QUORUM_LESS_ONE, RIGHT, RuleSet};
 use twostep_sim::runner::run_scenario;
@@ -251,7 +250,7 @@ fn equivocate(seeds: u64) {
 #[test]
 #[ignore = "slow"]
 fn every_wrong_rule_is_found_and_nothing_else() {
-    for mutant in &MUTANTS {
+    for mutant in twostep_sim::mutants::all() {
         let found = mutant.hunt(0..SEEDS, || {});
         let found = found.unwrap_or_else(|| panic!("{} survived {SEEDS} seeds", mutant.name));
         let (seed, what) = (found.seed, found.violation.expect("it is what was found"));

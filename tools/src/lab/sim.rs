@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 use twostep_engine::quorum::FaultModel;
 use twostep_sim::lesson::LESSONS;
-use twostep_sim::mutants::{self, MUTANTS, Mutant};
+use twostep_sim::mutants::{self, Mutant};
 use twostep_sim::runner::{SeedReport, SimReport, run_seeds};
 use twostep_sim::scenario::Faults;
 
@@ -71,7 +71,7 @@ fn rules(text: &str) -> Result<RulesFlag, String> {
     if text == "standard" {
         return Ok(RulesFlag::Standard);
     }
-    let names = || MUTANTS.map(|mutant| mutant.name).join(", ");
+    let names = || Vec::from_iter(mutants::all().map(|mutant| mutant.name)).join(", ");
     mutants::by_name(text)
         .map(RulesFlag::Wrong)
         .ok_or_else(|| format!("expected standard or one of {}", names()))
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn rules_have_names() {
         assert!(matches!(rules("standard"), Ok(RulesFlag::Standard)));
-        for mutant in &MUTANTS {
+        for mutant in mutants::all() {
             assert!(
                 matches!(rules(mutant.name), Ok(RulesFlag::Wrong(found)) if found.name == mutant.name)
             );

@@ -122,6 +122,8 @@ rules! {
     Members = 5,
     /// Learners count offsets, and take appends with keys, headers, marks and compression.
     Records = 5,
+    /// A learner can send a follower the bodies of only some decrees.
+    StripedBodies = 5,
 }
 
 /// An epoch needs a newer program.

@@ -9,6 +9,7 @@ use crate::message::Status;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::restart::without_disks;
+use crate::protocol::vote::Vote;
 use crate::protocol::{DiskHistory, Replica};
 use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Time};
 
@@ -103,6 +104,11 @@ pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
     let ordering = &replica.protocols.ordering;
     let voted = ordering.reported_time(&replica.member)?;
     ordering.agreed_time.clocks.wait_for(voted, now)
+}
+
+/// The vote of the newest tentative answer, with its chain in place of the value.
+pub fn answered_vote(replica: &Replica) -> Option<Vote> {
+    replica.protocols.ordering.answered_vote()
 }
 
 /// Whether this learner holds a certified snapshot of its epoch.

@@ -20,14 +20,6 @@ use crate::message::batch::Request;
 use crate::message::part::{AppendFate, AppendReply};
 use crate::types::{ClientId, Decree};
 
-/// Whether the content of an append still needs its checks.
-#[derive(Clone, Copy)]
-pub(super) enum Checks {
-    Due,
-    /// It has run tentatively.
-    Passed,
-}
-
 impl<S: StateMachine> Executor<S> {
     /// Returns whether the append runs.
     pub(super) fn execute_append<'a>(
@@ -38,14 +30,20 @@ impl<S: StateMachine> Executor<S> {
         deferred: &mut Deferred<'a>,
     ) -> bool {
         let details = self.next_details();
-        if !self.admit_append(context, request, &append, Checks::Due) {
+        if !self.admit_append(context, request, &append) {
             append.skipped().for_each(|index| self.recent.skip(index));
             return false;
         }
         if self.machine.is_external() {
             deferred.add_append(context, append);
         } else {
-            self.run_append(context, &append);
+            match &mut self.kept {
+                None => self.run_append(context, &append),
+                Some(kept) => {
+                    kept.take(&mut self.reply);
+                    self.forecast.on_decided(context.client, &append);
+                }
+            }
             let mut reply = std::mem::take(&mut self.reply);
             self.answer_append(context, &append, details, &reply);
             reply.clear();
@@ -57,12 +55,11 @@ impl<S: StateMachine> Executor<S> {
 
     /// Enters an append into the tables. Returns false for a duplicate or a refused append, after
     /// answering it.
-    pub(super) fn admit_append(
+    fn admit_append(
         &mut self,
         context: &Context,
         request: &Request<'_>,
         append: &OrderedAppend<'_>,
-        checks: Checks,
     ) -> bool {
         if let Guard::Key(key) = &append.guard
             && self.may_be_late_copy(context, key)
@@ -80,9 +77,10 @@ impl<S: StateMachine> Executor<S> {
         if !self.admit(context, request, Fingerprint::of(request.operation)) {
             return false;
         }
-        let flaw = match checks {
-            Checks::Due => self.flaw(context.client, append),
-            Checks::Passed => None,
+        let flaw = match self.kept {
+            None => self.flaw(context.client, append),
+            // The tentative execution has checked the content.
+            Some(_) => None,
         };
         let objection = match &append.guard {
             guard if self.takes_no_appends(context.client) => Some(self.chain_refusal(guard)),

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_protocol::__private::Rule;
+
 use super::ordered_append::{Guard, OrderedAppend, OrderedCall, calls_of};
 use super::senders::signed;
 use super::{Duplicates, Executor};
@@ -49,33 +51,31 @@ impl<S: StateMachine> Executor<S> {
         batch: &Batch,
         chain_bytes: usize,
     ) -> bool {
-        let clients = self.registry.clients();
         // No operation counts more than twice its length in a body.
         let counted_max = 2 * chain_bytes as u64;
-        let has_room = |client| {
-            self.quota_room(client)
-                .is_none_or(|room| room > counted_max)
-        };
         let will = !self.forecast.is_invalid
             && self.duplicates == Duplicates::Suppressed
             && self.sessions.expired(decree).is_none()
             && batch.bundles().any(|bundle| bundle.count > 0)
             && batch.bundles().all(|bundle| {
-                let sent = self.sender_of(signed(bundle, self.version));
-                sent.is_named_right
-                    && !clients.is_read_only(sent.signed.client)
+                self.sender_of(signed(bundle, self.version)).is_named_right
                     && bundle.may_run_at(time)
-                    && has_room(bundle.client)
             })
             && calls_of(batch, self.version).all(|call| {
                 let context = self.context(call.client, &call.request, decree, time);
-                self.will_execute(&context, &call)
+                self.will_execute(&context, &call, counted_max)
             });
         self.forecast.is_invalid = !will;
         will
     }
 
-    fn will_execute(&mut self, context: &Context, call: &OrderedCall<'_>) -> bool {
+    /// `counted_max` is the most that the chain adds to the usage of a client.
+    fn will_execute(
+        &mut self,
+        context: &Context,
+        call: &OrderedCall<'_>,
+        counted_max: u64,
+    ) -> bool {
         let Context {
             client,
             session,
@@ -85,6 +85,13 @@ impl<S: StateMachine> Executor<S> {
         let before = self.forecast.highest.insert(session, seq);
         if before.is_some_and(|before| before >= seq) || self.sessions.settled(client, session, seq)
         {
+            return false;
+        }
+        if call.is_commit() {
+            // Learners execute it whatever the rights and the quota of its client are.
+            return Rule::AgreedRetention.holds_in(self.version);
+        }
+        if self.room_to_append(client) <= counted_max {
             return false;
         }
         let Some(append) = &call.append else {

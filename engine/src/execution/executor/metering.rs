@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use twostep_protocol::__private::{Allowances, DECREE_COST_BYTES, Forecast, Usage, Waste};
 
 use super::Executor;
-use super::senders::{Sent, signed};
+use super::senders::Sent;
 use crate::execution::meter::{Metered, Shares};
 use crate::execution::state_machine::StateMachine;
 use crate::message::batch::{Batch, Bundle};
@@ -82,20 +82,6 @@ impl<S: StateMachine> Executor<S> {
         let executed = self.executed_weight() - metering.executed_before;
         metering.shares.limit_appended(executed);
         self.add_usage(metering.shares, sent, decree, bundles);
-    }
-
-    /// A decree runs tentatively only if each of its requests appends.
-    pub(super) fn meter_tentative(&mut self, decree: Decree, batch: &Batch) {
-        let shares = Shares {
-            appended: 1,
-            ..Shares::default()
-        };
-        for bundle in batch.bundles() {
-            if self.meter.is_on() {
-                let sent = self.sender_of(signed(bundle, self.version));
-                self.add_usage(shares, &sent, decree, batch.len());
-            }
-        }
     }
 
     /// Tells the gate what a bundle would cost if it were ordered now.

@@ -44,6 +44,7 @@ mod digests;
 mod external;
 mod forecast;
 mod images;
+mod kept_replies;
 mod lookups;
 mod metering;
 mod ordered_append;
@@ -68,6 +69,7 @@ use twostep_protocol::__private::Rule;
 use self::body_length::BodyLength;
 pub(crate) use self::digests::image_digest;
 use self::forecast::Forecast;
+use self::kept_replies::KeptReplies;
 use self::read_back::ReadBack;
 use self::reply_budget::ReplyBudget;
 use self::resumption::Keeping;
@@ -170,6 +172,8 @@ pub struct Executor<S: StateMachine> {
     /// The decrees that the state machine executed before they were decided.
     chain: Chain,
     forecast: Forecast,
+    /// While a decree of the chain goes through the tables.
+    kept: Option<KeptReplies>,
     meter: Meter,
     recent: RecentDecrees,
     charges: Charges,
@@ -235,6 +239,7 @@ impl<S: StateMachine> Executor<S> {
             image: None,
             chain: Chain::default(),
             forecast: Forecast::default(),
+            kept: None,
             meter: Meter::default(),
             recent,
             charges: Charges::default(),
@@ -308,12 +313,16 @@ impl<S: StateMachine> Executor<S> {
         if !self.transactions.is_empty() {
             self.transactions.expire(time);
         }
-        let mut state = None;
-        if self.keep_tentative(batch) {
-            self.meter_tentative(decree, batch);
-        } else {
+        self.kept = self.keep_tentative(batch);
+        if self.kept.is_none() {
             self.machine.begin(time);
-            state = self.execute_requests(decree, time, batch);
+        }
+        let state = self.execute_requests(decree, time, batch);
+        if let Some(kept) = self.kept.take() {
+            assert!(
+                kept.is_empty() && self.recent.is_note_plain(),
+                "the tables admit each call of the forecast"
+            );
         }
         let length = self.body_length.of(batch);
         self.executed = decree;

@@ -16,6 +16,7 @@ use crate::execution::records::annex::Annex;
 use crate::execution::records::answer::Details;
 use crate::execution::records::compression::Compressed;
 use crate::execution::retention::weight::annex_bytes;
+use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::state_machine::Context;
 use crate::message::batch::{Batch, BundleView, Request, RequestKind};
 use crate::message::part::{Append, AppendFate, AppendReply};
@@ -243,9 +244,18 @@ impl<'a> OrderedAppend<'a> {
 pub(super) struct OrderedCall<'a> {
     pub client: ClientId,
     pub request: Request<'a>,
-    /// Whether the request is the first operation under its seq.
-    pub is_first: bool,
     pub append: Option<OrderedAppend<'a>>,
+}
+
+impl OrderedCall<'_> {
+    /// Whether it moves a named consumer.
+    pub fn is_commit(&self) -> bool {
+        self.request.kind == RequestKind::Admin
+            && matches!(
+                RetentionRequest::parse(self.request.operation),
+                Some(RetentionRequest::Commit { .. })
+            )
+    }
 }
 
 /// The calls of a decree, with the indexes that they get if all of them run.
@@ -256,7 +266,7 @@ pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = Orde
     std::iter::from_fn(move || {
         loop {
             if let Some((client, next, requests)) = &mut present
-                && let Some(Marked { request, is_first }) =
+                && let Some(Marked { request, .. }) =
                     std::mem::replace(next, Iterator::next(requests))
             {
                 let append = OrderedAppend::read(&request, (index, version), next, requests);
@@ -267,7 +277,6 @@ pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = Orde
                 return Some(OrderedCall {
                     client: *client,
                     request,
-                    is_first,
                     append,
                 });
             }

@@ -3,6 +3,7 @@
 use arrayvec::ArrayVec;
 
 use super::external::Deferred;
+use super::kept_replies::KeptReplies;
 use super::ordered_append::{Marked, OrderedAppend, marked_requests};
 use super::reply_budget::shortened;
 use super::senders::{Sent, signed};
@@ -52,7 +53,7 @@ impl<S: StateMachine> Executor<S> {
     ) -> Option<Digest> {
         let mut deferred = Deferred::default();
         let is_external = self.machine.is_external();
-        let is_large = self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
+        let is_large = self.kept.is_none() && self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
         let mut position = Position {
             index: 0,
             requests: 0,
@@ -222,7 +223,8 @@ impl<S: StateMachine> Executor<S> {
                 position.advance(&mut self.machine);
                 context.seq = request.seq;
                 self.caller = Some(client);
-                let outcome = run(&mut self.machine, &context, &request, &mut self.reply);
+                let kept = self.kept.as_mut();
+                let outcome = run(&mut self.machine, kept, &context, &request, &mut self.reply);
                 self.caller.take();
                 let kept = match outcome {
                     Outcome::Executed(reply) if self.budget.take(client, reply.len()) => {
@@ -364,7 +366,8 @@ impl<S: StateMachine> Executor<S> {
                     aftermath = Some(self.administer(context, operation));
                     Outcome::Executed(&self.reply)
                 } else {
-                    run(&mut self.machine, context, request, &mut self.reply)
+                    let kept = self.kept.as_mut();
+                    run(&mut self.machine, kept, context, request, &mut self.reply)
                 };
                 self.caller = None;
                 if let Outcome::Executed(reply) = outcome
@@ -400,13 +403,19 @@ impl<S: StateMachine> Executor<S> {
     }
 }
 
+/// Lets the state machine execute a request, unless its reply is `kept`.
 #[inline]
 pub(super) fn run<'a>(
     machine: &mut impl StateMachine,
+    kept: Option<&mut KeptReplies>,
     context: &Context,
     request: &Request<'_>,
     reply: &'a mut Vec<u8>,
 ) -> Outcome<'a> {
+    if let Some(kept) = kept {
+        kept.take(reply);
+        return Outcome::Executed(reply);
+    }
     reply.clear();
     let answers = match request.kind {
         RequestKind::Query => {

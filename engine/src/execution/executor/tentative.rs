@@ -8,7 +8,7 @@
 //! | event | the executor |
 //! |---|---|
 //! | [`Question::Tentative`](crate::machine::Question::Tentative) for the decree after the chain | executes the operations, and keeps the replies. A new chain begins with a savepoint |
-//! | the oldest tentative value is decided | enters its replies into the session table. If it was the last one, releases the savepoint |
+//! | the oldest tentative value is decided | takes the decree through the tables, with the kept replies. If it was the last one, releases the savepoint |
 //! | another value is decided, a snapshot is installed, or somebody reads the state | rolls back, and executes the decided decrees of the chain again |
 //!
 //! So a state machine needs only one savepoint, and executes no decree more than twice. A chain
@@ -20,18 +20,19 @@
 //! (`forecast.rs`). It leaves all other decrees until they are decided: those that open or close
 //! sessions or names, repeat a request, have a refused append, or have long replies. Only running a
 //! compressed batch shows whether it is malformed, so that rolls the chain back.
+//!
+//! A consumer's commit changes no call and no note. It runs only after the decision, and is answered then.
 
-use super::forecast::Forecast;
 use std::sync::Arc;
 
-use super::appends::Checks;
-use super::ordered_append::{OrderedCall, calls_of};
+use super::forecast::Forecast;
+use super::kept_replies::KeptReplies;
+use super::ordered_append::calls_of;
 use super::requests::run;
 use super::{Executor, time_after};
-use crate::execution::session::SessionVerdict;
-use crate::execution::state_machine::{Context, StateMachine, Undo};
+use crate::execution::state_machine::{StateMachine, Undo};
 use crate::machine::{Input, Replies};
-use crate::message::batch::{Batch, RequestKind};
+use crate::message::batch::Batch;
 use crate::message::wire::reply_bytes_max;
 use crate::message::{Outcome, Reply, TENTATIVE_BYTES_MAX};
 use crate::types::{ClientId, Decree, Timestamp};
@@ -54,7 +55,9 @@ struct Link {
     decree: Decree,
     time: Timestamp,
     batch: Batch,
+    /// What clients get, and what the state machine has said.
     replies: Replies,
+    kept: KeptReplies,
     /// The offset after its last operation.
     next_offset: u64,
 }
@@ -92,12 +95,14 @@ impl<S: StateMachine> Executor<S> {
         replies.begin(self.replies_bytes_max);
         let bytes_max = TENTATIVE_BYTES_MAX.min(self.decree_reply_bytes_max);
         let mut fits = true;
+        let mut kept = KeptReplies::default();
         let members = Arc::clone(self.registry.members());
-        let next_offset = self.run_calls(decree, time, batch, offset, |client, reply| {
+        let next_offset = self.run_calls(decree, time, batch, offset, |client, reply, own| {
             fits &= matches!(reply.outcome, Outcome::Executed(_))
                 && replies.bytes().len() + reply_bytes_max(reply) <= bytes_max;
             if fits {
                 replies.push(members.keys.keys_of(client), reply);
+                kept.push(own);
             }
         });
         self.chain.bytes += batch.body().len();
@@ -106,28 +111,32 @@ impl<S: StateMachine> Executor<S> {
             time,
             batch: batch.clone(),
             replies,
+            kept,
             next_offset: next_offset.unwrap_or(offset),
         });
         if !fits || next_offset.is_none() {
-            self.undo_tentative();
+            return self.undo_tentative();
         }
+        let length = self.body_length.of(batch);
+        self.recent.add_tentative((decree, time), (batch, length));
     }
 
     /// Lets the state machine execute a whole batch, without the tables. Returns the offset after it, or
-    /// None after it has stopped at an append with a flaw.
+    /// None after it has stopped at an append with a flaw. `on_reply` gets each answer, and the part of
+    /// it that the state machine has made.
     fn run_calls(
         &mut self,
         decree: Decree,
         time: Timestamp,
         batch: &Batch,
         mut offset: u64,
-        mut on_reply: impl FnMut(ClientId, &Reply<'_>),
+        mut on_reply: impl FnMut(ClientId, &Reply<'_>, &[u8]),
     ) -> Option<u64> {
         self.machine.begin(time);
         let mut answer = Vec::new();
-        for call in calls_of(batch, self.version) {
+        for call in calls_of(batch, self.version).filter(|call| !call.is_commit()) {
             let context = self.context(call.client, &call.request, decree, time);
-            let outcome = if let Some(append) = &call.append {
+            let (outcome, own) = if let Some(append) = &call.append {
                 if self.flaw(call.client, append).is_some() {
                     return None;
                 }
@@ -135,17 +144,26 @@ impl<S: StateMachine> Executor<S> {
                 let details = self.details(Some(offset));
                 append.write_answer(&context, details, &self.reply, &mut answer);
                 offset += u64::from(append.count());
-                // After the decision, the tables take the state machine's reply from the answer.
-                let is_whole = append.has_reply() == append.reply_in(&answer).is_some();
-                if is_whole && answer.len() <= self.reply_bytes_max {
-                    Outcome::Executed(&answer)
+                // The tables keep a reply even if it is too long for the answer.
+                let own = append.reply_in(&answer);
+                if append.has_reply() == own.is_some() && answer.len() <= self.reply_bytes_max {
+                    (Outcome::Executed(&answer), own)
                 } else {
-                    Outcome::ExecutedReplyGone
+                    (Outcome::ExecutedReplyGone, None)
                 }
             } else {
                 offset += 1;
                 self.caller = Some(call.client);
-                run(&mut self.machine, &context, &call.request, &mut self.reply)
+                match run(
+                    &mut self.machine,
+                    None,
+                    &context,
+                    &call.request,
+                    &mut self.reply,
+                ) {
+                    Outcome::Executed(own) => (Outcome::Executed(own), Some(own)),
+                    gone => (gone, None),
+                }
             };
             self.caller = None;
             on_reply(
@@ -156,6 +174,7 @@ impl<S: StateMachine> Executor<S> {
                     decree,
                     outcome,
                 },
+                own.unwrap_or_default(),
             );
         }
         Some(offset)
@@ -174,66 +193,22 @@ impl<S: StateMachine> Executor<S> {
         Some(Input::Tentative { decree, replies })
     }
 
-    /// Handles the decision of the next decree. If this batch was executed tentatively, makes its
-    /// replies final and returns true. Otherwise, rolls back to the last decided decree.
-    pub(super) fn keep_tentative(&mut self, batch: &Batch) -> bool {
+    /// Handles the decision of the next decree. If this batch was executed tentatively, returns the
+    /// replies of the state machine. Otherwise, rolls back to the last decided decree.
+    pub(super) fn keep_tentative(&mut self, batch: &Batch) -> Option<KeptReplies> {
         let oldest = self.chain.links.get_mut(self.chain.decided);
         let Some(oldest) = oldest.filter(|link| link.batch.value() == batch.value()) else {
             self.undo_tentative();
-            return false;
+            return None;
         };
-        let replies = std::mem::take(&mut oldest.replies);
-        let Link { decree, time, .. } = *oldest;
+        oldest.replies = Replies::default();
+        let kept = std::mem::take(&mut oldest.kept);
         self.chain.decided += 1;
         if self.chain.decided == self.chain.links.len() {
             self.end_chain();
             self.machine.undo().into_iter().for_each(Undo::release);
         }
-        let groups = replies.groups();
-        let mut entries = groups.flat_map(|(_, entries)| entries.iter()).flatten();
-        for call in calls_of(batch, self.version) {
-            let Some(Outcome::Executed(reply)) = entries.next().map(|entry| entry.outcome) else {
-                unreachable!("all of its calls were executed");
-            };
-            let context = self.context(call.client, &call.request, decree, time);
-            self.record_tentative(&context, &call, reply);
-        }
-        drop(entries);
-        self.replies = replies;
-        true
-    }
-
-    /// Enters a call of a decided decree into the tables, with its tentative reply.
-    fn record_tentative(&mut self, context: &Context, call: &OrderedCall<'_>, reply: &[u8]) {
-        if let Some(append) = &call.append {
-            let details = self.next_details();
-            let is_admitted = self.admit_append(context, &call.request, append, Checks::Passed);
-            assert!(is_admitted, "the tables admit each append of the forecast");
-            self.answer_append(
-                context,
-                append,
-                details,
-                append.reply_in(reply).unwrap_or_default(),
-            );
-            return self.forecast.on_decided(call.client, append);
-        }
-        let operation = self
-            .sessions
-            .fingerprint(call.client, &call.request, call.is_first);
-        let SessionVerdict::Execute(ticket) =
-            self.sessions
-                .judge(call.client, context.session, context.seq, operation)
-        else {
-            unreachable!("the session table admits each call of the forecast");
-        };
-        self.sessions
-            .record(ticket, context.decree, operation, Some(reply));
-        self.operations += 1;
-        if call.request.kind == RequestKind::Operation {
-            self.recent.tally.add(1, &[call.request.operation]);
-            self.charges
-                .add_appended(call.client, &[call.request.operation]);
-        }
+        Some(kept)
     }
 
     /// Returns to the state after the last decided decree.
@@ -242,7 +217,7 @@ impl<S: StateMachine> Executor<S> {
             self.machine.undo().into_iter().for_each(Undo::roll_back);
             let links = std::mem::take(&mut self.chain.links);
             for link in &links[..self.chain.decided] {
-                self.run_calls(link.decree, link.time, &link.batch, 0, |_, _| {});
+                self.run_calls(link.decree, link.time, &link.batch, 0, |_, _, _| {});
             }
         }
         self.end_chain();

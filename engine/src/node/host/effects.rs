@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{debug, error, info, warn};
+use twostep_protocol::__private::answered_vote;
 
 use super::client_pauses::{AuthCheck, cost};
 use super::ports::Links;
@@ -122,7 +123,15 @@ impl<L: Links> Sink<'_, L> {
         if let Some(simulator) = self.links.simulator() {
             simulator.on_input(&input);
         }
+        let is_tentative = matches!(input, Input::Tentative { .. });
         machine.step(self.now, input, self);
+        if is_tentative
+            && let Some(vote) = machine
+                .__replica()
+                .and_then(|it| answered_vote(it.downcast_ref()?))
+        {
+            self.outbox.order.on_tentative_answer(vote);
+        }
     }
 }
 

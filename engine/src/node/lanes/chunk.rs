@@ -96,6 +96,10 @@ impl Chunk {
         self.prechecked.push(message);
     }
 
+    pub fn prechecked(&mut self) -> &mut [Prechecked] {
+        &mut self.prechecked
+    }
+
     pub fn push_up(&mut self, link: LinkId, party: Party, origin: Option<LinkOrigin>) {
         let origin = origin.map(Box::new);
         self.arrivals.push(Arrival::Up {

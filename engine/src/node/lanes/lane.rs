@@ -12,6 +12,7 @@ use tracing::{debug, info};
 use twostep_net::__private::{LinkOrigin, refuse_unlisted, set_linked_elsewhere};
 use twostep_net::pool::{Body, Pool};
 use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, WakeUp, queue};
+use twostep_protocol::__private::{check_together, collecting};
 
 use super::chunk::Chunk;
 use super::output::{Output, Route};
@@ -194,8 +195,17 @@ impl Lane {
         }
     }
 
+    fn check_bundles(&mut self) {
+        check_together(
+            &self.precheck,
+            self.horizon.get(),
+            self.state.chunk.prechecked(),
+        );
+    }
+
     /// Hands the chunk to the order loop, if it has room.
     pub fn hand_over(&mut self) {
+        self.check_bundles();
         let state = &mut self.state;
         let was_stalled = std::mem::take(&mut state.stalled);
         if state.chunk.is_empty() {
@@ -225,7 +235,9 @@ impl Lane {
     fn enter(&mut self, net: &mut Net, next: LaneEpoch) {
         next.links.apply(net);
         net.use_pool(next.pool.clone());
-        (self.epoch, self.precheck) = (next.epoch, next.precheck);
+        self.check_bundles();
+        self.epoch = next.epoch;
+        self.precheck = collecting(next.precheck);
         (self.bounds, self.pool) = (next.bounds, next.pool);
         self.state.chunk.push_entered();
     }

@@ -11,7 +11,7 @@
 //!
 //! | work | loop | why there |
 //! |---|---|---|
-//! | receive, MACs, decode, the checks of submitted bundles | lane of the link | grows with traffic, needs no state |
+//! | receive, MACs, decode, the checks of submitted bundles | lane of the link, with the signatures of a chunk in one batch | grows with traffic, needs no state |
 //! | digests, tags and signatures of a large proposal | any lane, by decree | one link brings all of them |
 //! | every rule of the protocol | order loop | one order of inputs decides; see [`order`] |
 //! | state machine, session table, reply bytes | execution loop | in decree order; no other loop waits for it |
@@ -56,6 +56,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use twostep_net::{Reactor, Sleeper, WakeUp, pin, queue};
+use twostep_protocol::__private::collecting;
 
 use self::lane::{Lane, LaneState, SharedHorizon};
 use self::lane_links::{LaneHandle, LaneLag, LaneLinks};
@@ -106,7 +107,7 @@ impl Loops {
             lanes.push(Lane {
                 index,
                 epoch: wire::short(host.epoch()),
-                precheck: precheck.clone(),
+                precheck: collecting(precheck.clone()),
                 bounds: host.bounds,
                 pool: host.pool.clone(),
                 horizon: Arc::clone(&horizon),

@@ -1,6 +1,7 @@
 //! Holds the questions of one loop's links, and answers them from memory as decrees are executed.
 //!
-//! *Cost.* Nothing while no question is held. Otherwise, one message per decree and follower.
+//! *Cost.* Nothing while no question is held. Otherwise, one message per decree and follower, and one more if
+//! the decree is executed tentatively. The body travels once.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -13,7 +14,7 @@ use crate::execution::changes::Keys;
 use crate::execution::link::digest_of_note;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::recent::SharedDecrees;
-use crate::order::held::{CHANGE, Held};
+use crate::order::held::{CHANGE, ChainVote, Head, Held, Stripe};
 use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX};
 use crate::types::{ClientId, Time};
 
@@ -60,16 +61,40 @@ pub(super) struct HeldQuestions<L> {
 }
 
 enum Wanted {
-    Decrees {
-        next: u64,
-        below: u64,
-        has_bodies: bool,
-        decompresses: bool,
-    },
-    Change {
-        keys: Keys,
-        since: u64,
-    },
+    Decrees(Feed),
+    Change { keys: Keys, since: u64 },
+}
+
+/// What a follower gets next.
+#[derive(Clone, Copy)]
+struct Feed {
+    /// The first decree that it has not got as decided.
+    next: u64,
+    /// It has got those from `next` to below this one as tentative.
+    ahead: u64,
+    below: u64,
+    bodies: Option<Stripe>,
+    decompresses: bool,
+    is_tentative: bool,
+}
+
+/// The newest decrees of the learner.
+#[derive(Clone, Copy)]
+struct Newest {
+    executed: u64,
+    tentative: u64,
+}
+
+impl Feed {
+    /// The decree that is due, and whether it is tentative.
+    fn due(&self, newest: Newest) -> Option<(u64, bool)> {
+        let due = if self.next <= newest.executed {
+            Some((self.next, false))
+        } else {
+            (self.is_tentative && self.ahead <= newest.tentative).then_some((self.ahead, true))
+        };
+        due.filter(|(decree, _)| *decree < self.below)
+    }
 }
 
 impl<L: Copy + Ord> HeldQuestions<L> {
@@ -118,22 +143,25 @@ impl<L: Copy + Ord> HeldQuestions<L> {
                 has_bodies,
                 is_anew,
                 decompresses,
+                is_tentative,
+                stripe,
             } => {
-                let next = match before {
-                    Some(Wanted::Decrees { next, .. }) if !is_anew => next.max(from),
-                    _ => from,
+                let [next, ahead] = match before {
+                    Some(Wanted::Decrees(feed)) if !is_anew => {
+                        [feed.next, feed.ahead].map(|it| it.max(from))
+                    }
+                    _ => [from; 2],
                 };
-                let below = below.min(from.saturating_add(DECREES_MAX));
-                self.has_unsent |= next <= executed;
-                (
-                    receipt(next),
-                    Some(Wanted::Decrees {
-                        next,
-                        below,
-                        has_bodies,
-                        decompresses,
-                    }),
-                )
+                let feed = Feed {
+                    next,
+                    ahead,
+                    below: below.min(from.saturating_add(DECREES_MAX)),
+                    bodies: has_bodies.then_some(stripe),
+                    decompresses,
+                    is_tentative,
+                };
+                self.has_unsent |= next <= executed.max(recent.tentative.newest());
+                (receipt(next), Some(Wanted::Decrees(feed)))
             }
             Held::Change { keys, .. } if !recent.ranges.add(&keys, executed, now) => {
                 (Content::Busy, None)
@@ -175,8 +203,15 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         let has_changes =
             std::mem::replace(&mut self.changes, recent.ranges.changes) != recent.ranges.changes;
         let executed = recent.executed;
+        let tentative = recent.tentative.newest();
         drop(recent);
-        let mut ended = self.send_decrees(net, executed);
+        let mut ended = self.send_decrees(
+            net,
+            Newest {
+                executed,
+                tentative,
+            },
+        );
         for (asker, held) in self.held.iter().take_while(|_| has_changes) {
             if let Wanted::Change { keys, since } = &held.wanted
                 && self.recent.lock().ranges.may_have_changed(keys, *since)
@@ -198,7 +233,7 @@ impl<L: Copy + Ord> HeldQuestions<L> {
     fn send_decrees(
         &mut self,
         net: &mut impl ClientLinks<L>,
-        executed: u64,
+        newest: Newest,
     ) -> Vec<QuestionKey<L>> {
         let mut ended = Vec::new();
         let mut bytes_left = TURN_BYTES_MAX;
@@ -210,31 +245,29 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         self.has_unsent = false;
         for range in ranges.into_iter().flatten() {
             for (asker, held) in self.held.range_mut(range) {
-                let Wanted::Decrees {
-                    next,
-                    below,
-                    has_bodies,
-                    decompresses,
-                } = &mut held.wanted
-                else {
+                let Wanted::Decrees(feed) = &mut held.wanted else {
                     continue;
                 };
-                let end = (executed + 1).min(*below);
                 for _ in 0..TURN_DECREES_MAX {
-                    if *next >= end
-                        || bytes_left == 0
-                        || net.queued_bytes(asker.link) >= QUEUED_BYTES_MAX
-                    {
+                    let has_room =
+                        bytes_left > 0 && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX;
+                    let Some((decree, is_tentative)) = feed.due(newest).filter(|_| has_room) else {
                         break;
-                    }
-                    let sent =
-                        send_decree(net, *asker, &self.recent, *next, *has_bodies, *decompresses);
+                    };
+                    let sent = if is_tentative {
+                        send_tentative(net, *asker, &self.recent, decree, feed)
+                    } else {
+                        send_decree(net, *asker, &self.recent, decree, feed)
+                    };
                     bytes_left = bytes_left.saturating_sub(MESSAGE_BYTES + sent.unwrap_or(0));
-                    *next = sent.map_or(end, |_| *next + 1);
-                    ended.extend(sent.is_none().then_some(*asker));
+                    if sent.is_none() {
+                        feed.below = 0;
+                        ended.push(*asker);
+                    }
                 }
-                self.has_unsent |= *next < end;
-                if *next < end && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX {
+                let is_due = feed.due(newest).is_some();
+                self.has_unsent |= is_due;
+                if is_due && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX {
                     self.waker.wake();
                 }
                 if bytes_left == 0 && self.next.is_none() {
@@ -267,22 +300,26 @@ fn send_decree<L: Copy>(
     asker: QuestionKey<L>,
     recent: &SharedDecrees,
     decree: u64,
-    has_body: bool,
-    decompresses: bool,
+    feed: &mut Feed,
 ) -> Option<usize> {
+    let has_body = decree >= feed.ahead && feed.bodies.is_some_and(|it| it.has(decree));
+    feed.next = decree + 1;
+    feed.ahead = feed.ahead.max(feed.next);
     let recent = recent.lock();
     // The server decides who may still read an expired decree.
     let one = recent.get(decree).filter(|_| decree > recent.expired);
     let one = one.map(|(one, _)| one);
     let one = match one.filter(|one| one.note.assembled_bytes() <= ASSEMBLED_BYTES_MAX) {
         _ if recent.clients.is_order_withheld(asker.client) => Err(Content::Withheld),
-        _ if !decompresses && recent.offsets.compressed.contains(&decree) => Err(Content::Withheld),
+        _ if !feed.decompresses && recent.offsets.compressed.contains(&decree) => {
+            Err(Content::Withheld)
+        }
         one => one.cloned().ok_or(Content::Busy),
     };
     let executed = recent.executed;
     drop(recent);
     let (content, body) = match &one {
-        Ok(one) => encode(one, has_body),
+        Ok(one) => encode(one, None, has_body),
         Err(refusal) => (refusal.clone(), Body::empty()),
     };
     let is_sent = send(net, asker, Answer { executed, content }, &body);
@@ -290,11 +327,46 @@ fn send_decree<L: Copy>(
     Some(body.len() + note.assembled_bytes() + size_of_val(&note.skipped[..]))
 }
 
+/// The same for a decree that is executed tentatively.
+fn send_tentative<L: Copy>(
+    net: &mut impl ClientLinks<L>,
+    asker: QuestionKey<L>,
+    recent: &SharedDecrees,
+    decree: u64,
+    feed: &mut Feed,
+) -> Option<usize> {
+    let recent = recent.lock();
+    let found = recent.tentative.get(decree);
+    let found = found.filter(|_| !recent.clients.is_order_withheld(asker.client));
+    let found = found.map(|(one, vote)| (one.clone(), vote));
+    let executed = recent.executed;
+    drop(recent);
+    let Some((one, vote)) = found else {
+        // The decision brings this decree, or the refusal.
+        feed.is_tentative &= decree <= executed;
+        return Some(0);
+    };
+    let vote = ChainVote {
+        epoch: one.note.epoch,
+        regency: vote.regency.0,
+        chain: vote.value.0.0,
+    };
+    let (content, body) = encode(
+        &one,
+        Some(vote),
+        feed.bodies.is_some_and(|it| it.has(decree)),
+    );
+    feed.ahead = decree + 1;
+    send(net, asker, Answer { executed, content }, &body).then_some(body.len())
+}
+
 /// Encodes a decree. Omits a body that does not fit in one answer.
-fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
+fn encode(one: &ExecutedDecree, vote: Option<ChainVote>, has_body: bool) -> (Content, Body) {
     let note = one.note.to_bytes();
     let body = one.batch.body();
-    let mut head = [&one.note.decree.to_le_bytes()[..], &digest_of_note(&note)].concat();
+    let decree = one.note.decree;
+    let mut head = Head { decree, vote }.to_bytes();
+    head.extend(digest_of_note(&note));
     if !has_body || head.len() + note.len() + body.len() > PIECE_BYTES_MAX {
         return (Content::Bytes(head), Body::empty());
     }
@@ -311,5 +383,5 @@ fn send<L>(
 ) -> bool {
     let (mut head, bytes) = answer.into_parts(asker.id);
     head.extend(bytes);
-    net.send_answer(asker.link, &head, body)
+    net.send_verifiable(asker.link, &head, body)
 }

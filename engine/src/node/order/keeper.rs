@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use super::part::{Place, Stored};
 use super::part_writer::{Flush, PartWriter, SegmentFile, paths};
 use super::retention::{OwnLimits, PartLimits};
-use super::shared::{KeptOrder, SegmentId};
+use super::shared::{EpochFiles, KeptOrder, SegmentId};
 use super::shelf::Shelf;
 use crate::disk::aside::is_rot;
 use crate::disk::file_system::{self, Access};
@@ -42,6 +42,8 @@ const UNSYNCED_MAX: usize = 8192;
 /// The keeper hard-links a segment with a body of at least this size. Smaller bodies are cheaper to
 /// copy.
 const LINKED_BYTES_MIN: usize = 4 << 10;
+/// How many decrees ahead the keeper looks for a body in an earlier segment.
+const REORDERED_MAX: usize = 256;
 
 pub(super) struct Keeper {
     order: Arc<KeptOrder>,
@@ -61,6 +63,8 @@ pub(super) struct Keeper {
     part: Option<ActivePart>,
     /// The newest segment that may already have a hard link.
     linked: SegmentId,
+    /// The newest segment with a large body, and the offset of the first one. Its link may have to wait.
+    delayed_link: Option<(SegmentId, u64)>,
     /// The segment of the last decree, if the keeper has copied a body from it.
     source: Option<OpenSegment>,
     synced_at: Instant,
@@ -162,6 +166,7 @@ impl Keeper {
             holes: Some(holes),
             part: None,
             linked: SegmentId::default(),
+            delayed_link: None,
             source: None,
             synced_at: platform::now(),
             urgent_pause: URGENT_PAUSE_MIN,
@@ -277,12 +282,23 @@ impl Keeper {
         self.source.take_if(|open| open.id != id);
         let mut to_link = None;
         if note.length >= LINKED_BYTES_MIN && id > self.linked {
-            self.linked = id;
-            // A hard link also keeps the bytes before this body on disk, so they must be few.
-            let unused = place.map_or(0, |place| place.offset as u64);
-            to_link = segment().filter(|path| {
-                file_system::metadata(path).is_ok_and(|it| it.links == 1 && unused <= it.bytes / 8)
-            });
+            // A hard link also keeps the bytes before the first large body on disk, so they must be few.
+            self.delayed_link.take_if(|(of, _)| *of != id);
+            let offset = place.map_or(0, |place| place.offset as u64);
+            let (_, unused) = *self.delayed_link.get_or_insert((id, offset));
+            // Lanes and lost messages make a node vote out of order. A body in the segment before would
+            // end the linked part, and the rest of this segment would have to be copied.
+            let returns = |it: &EpochFiles| {
+                it.index
+                    .returns_below(id.number, Decree(note.decree), REORDERED_MAX)
+            };
+            if !files.is_some_and(returns) {
+                self.linked = id;
+                to_link = segment().filter(|path| {
+                    file_system::metadata(path)
+                        .is_ok_and(|it| it.links == 1 && unused <= it.bytes / 8)
+                });
+            }
         }
         let salt = place.map(|place| place.salt);
         let bytes_max = self.limits.bytes.min(self.order.file_bytes_max());

@@ -15,7 +15,7 @@ use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
 use crate::order::links::Asked;
-use crate::order::messages::{Answer, Content, is_about_order};
+use crate::order::messages::{Answer, Content, Topic, is_about_order};
 use crate::order::request::OrderRequest;
 use crate::platform;
 use crate::types::{ClientId, Party, Time};
@@ -44,6 +44,8 @@ struct Asker<L> {
     exchange: Option<u64>,
     /// The bytes that the answer is charged against the history share.
     history_bytes: usize,
+    /// Whether the client checks the bytes of the answer against digests.
+    is_verifiable: bool,
 }
 
 impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
@@ -85,6 +87,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             id,
             exchange: None,
             history_bytes: 0,
+            is_verifiable: false,
         };
         let immediate = match request {
             OrderRequest::Question(question) => self.ask(net, asker, Asked::Question(question)),
@@ -129,6 +132,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
     fn ask(&mut self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
         let asker = Asker {
             history_bytes: history_bytes(asked),
+            is_verifiable: matches!(asked, Asked::Question(it) if matches!(it.topic, Topic::Decrees | Topic::Chunks)),
             ..asker
         };
         let job = Job {
@@ -224,7 +228,13 @@ fn send<L: Copy>(net: &mut impl ClientLinks<L>, asker: Asker<L>, first: Answer) 
     // If the answer does not fit on the link, a short `Busy` saves the client a timeout.
     for one in [first, answer(Content::Busy)] {
         let (head, bytes) = one.into_parts(asker.id);
-        if net.send_answer(asker.link, &head, &Body::from_vec(bytes)) {
+        let rest = Body::from_vec(bytes);
+        let is_sent = if asker.is_verifiable {
+            net.send_verifiable(asker.link, &head, &rest)
+        } else {
+            net.send_answer(asker.link, &head, &rest)
+        };
+        if is_sent {
             return;
         }
     }

@@ -30,6 +30,7 @@ use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
 use crate::order::inquiry::SnapshotReport;
 use crate::order::{epoch_of, write_certificate};
+use crate::protocol::vote::Vote;
 use crate::types::{Decree, Digest, NodeId};
 
 /// The number of recent certificates that stay in memory.
@@ -207,6 +208,10 @@ impl KeptOrder {
         let recent = self.recent.lock();
         let (one, _) = recent.get(note.decree)?;
         (one.note.value == note.value).then(|| one.batch.clone())
+    }
+
+    pub fn on_tentative_answer(&self, vote: Vote) {
+        self.recent.on_tentative_answer(vote);
     }
 
     pub fn on_certificate(&self, certificate: &Certificate) {

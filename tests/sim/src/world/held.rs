@@ -19,6 +19,7 @@ use crate::random::Random;
 pub(super) enum Holder {
     Mirror,
     Watch,
+    Follower,
 }
 
 /// The client's end of one question.
@@ -124,7 +125,7 @@ impl World<'_> {
             let in_flight = held.in_flight.entry(node).or_default();
             for message in answers {
                 let takes = match held.holder {
-                    Holder::Mirror => self.answer_time(node),
+                    Holder::Mirror | Holder::Follower => self.answer_time(node),
                     // One turn of the watch lasts longer than any answer.
                     Holder::Watch => Duration::ZERO,
                 };

@@ -55,8 +55,8 @@ pub(super) struct Node {
     pub tentative: BTreeMap<Decree, Batch>,
     pub stream: Option<SharedDecrees>,
     pub followers: Option<RefCell<FollowerLink>>,
-    /// The links with held questions: of the mirror, and of the watch.
-    pub held: [Option<FollowerLink>; 2],
+    /// The links with held questions: of the mirror, the watch and the current follower.
+    pub held: [Option<FollowerLink>; 3],
     /// Whether its state was corrupted, and it has not installed a snapshot since.
     pub corrupt: bool,
     /// The requests of each delivered decree that is not executed yet.
@@ -116,7 +116,7 @@ impl Node {
             tentative: BTreeMap::new(),
             stream: None,
             followers: None,
-            held: [None, None],
+            held: [None, None, None],
             corrupt: false,
             backlog: VecDeque::new(),
             tick_at: None,

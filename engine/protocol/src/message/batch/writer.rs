@@ -216,3 +216,10 @@ pub fn name_client(writer: &mut BundleWriter, client: ClientId) {
 pub fn request_bytes(len: usize) -> usize {
     REQUEST_HEADER + len
 }
+
+/// Takes the finished bundle, and begins the next one in the memory of `spare`.
+pub fn swap_buffer(writer: &mut BundleWriter, spare: Vec<u8>) -> Vec<u8> {
+    let bundle = std::mem::replace(&mut writer.bytes, spare);
+    writer.clear();
+    bundle
+}

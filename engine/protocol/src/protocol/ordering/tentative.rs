@@ -11,6 +11,7 @@
 //! | this node's vote (r, d, v) is durable, and it has executed each decree below d: the decided value, or its own vote of regency r | the host executes d on state that can be undone |
 //! | the host has the replies | send `Tentative(r, d, chain, replies)` to the clients of the batch. `chain` names v and the values before it (`vote_chain.rs`) |
 //! | the vote of an acceptor that is not a learner is durable, and so are its votes of regency r before it | send `Tentative(r, d, chain)` without replies |
+//! | the same | the host sends followers (r, d, chain) with the note of d |
 //! | a client has n − f equal (r, d, chain), and f+1 equal replies with them | its calls in d end with these replies |
 //!
 //! *Why the client may believe it.* Take any decree of the chain. Either a correct sender knows that
@@ -31,7 +32,7 @@
 //! of up to 32 requests. Among adjacent nodes it never does.
 
 use crate::machine::{Question, Replies, To};
-use crate::message::batch::Batch;
+use crate::message::batch::{Batch, RequestKind};
 use crate::message::{Message, ReplyEntries};
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::acceptor::Acceptor;
@@ -50,8 +51,8 @@ pub(super) struct TentativeProgress {
     tried: Decree,
     /// The newest vote that the host was asked to execute, with its chain in place of the value.
     asked: Option<Vote>,
-    /// The newest decree that the host has executed.
-    answered: Decree,
+    /// The same for the newest one that the host has executed.
+    answered: Option<Vote>,
 }
 
 impl Ordering {
@@ -61,7 +62,8 @@ impl Ordering {
             return;
         }
         let executed = self.execution.executed;
-        let decree = executed.max(self.tentative.answered).next();
+        let answered = self.tentative.answered.map(|vote| vote.decree);
+        let decree = executed.max(answered.unwrap_or(Decree::NONE)).next();
         let inherited = self.inherited();
         let is_covered = self.vote_chain.before(decree, inherited) <= executed;
         if self.tentative.tried.max(self.learned()) >= decree || !is_covered {
@@ -122,6 +124,11 @@ impl Ordering {
         }
     }
 
+    /// The vote of the newest tentative answer, with its chain in place of the value.
+    pub fn answered_vote(&self) -> Option<Vote> {
+        self.tentative.answered
+    }
+
     /// The host executed a decree that this node has voted for.
     pub fn on_tentative(&mut self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
         let chained = self.tentative.asked.filter(|vote| vote.decree == decree);
@@ -132,18 +139,24 @@ impl Ordering {
             let message = message(chained, entries);
             self.routes.send((client, entries), &message, turn);
         }
-        self.tentative.answered = decree;
+        self.tentative.answered = Some(chained);
         // The next decree may have its vote already.
         turn.agenda.learn = true;
     }
 }
 
-/// The members of a batch of appends share its session and seq, and have no replies of their own.
+/// The calls that would get tentative replies. The members of an append share its session and seq. A
+/// request of the kind `Admin` without members, such as a commit, is answered only after the decision.
 fn calls(batch: &Batch) -> usize {
     let mut last = None;
+    let mut last_admin = None;
     let requests = batch
         .bundles()
-        .flat_map(|bundle| bundle.by_keys().requests());
+        .flat_map(|bundle| bundle.by_keys().requests())
+        .filter(|request| {
+            let name = Some((request.session, request.seq));
+            request.kind != RequestKind::Admin || std::mem::replace(&mut last_admin, name) == name
+        });
     let names = requests.map(|request| (request.session, request.seq));
     names
         .filter(|name| last.replace(*name) != Some(*name))

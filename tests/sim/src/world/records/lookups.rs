@@ -164,6 +164,8 @@ impl Learner<'_> {
             has_bodies: false,
             is_anew: true,
             decompresses: false,
+            is_tentative: false,
+            stripe: Default::default(),
         };
         // The receipt of a held question is only a number.
         let is_pushed = (self.ask(&held.to_bytes(0)).iter()).any(|it| it.len() > size_of::<u64>());

@@ -160,6 +160,41 @@ pub struct Precheck {
     pool: Pool,
     /// By decree modulo the window: the last checked proposal. Repeated ones are not checked again.
     seen: Vec<(Regency, Decree)>,
+    /// Whether it leaves the authenticators of bundles to [`check_together`].
+    collects: bool,
+}
+
+/// From now on `precheck` leaves the authenticators of submitted bundles to [`check_together`].
+pub fn collecting(precheck: Precheck) -> Precheck {
+    Precheck {
+        collects: true,
+        ..precheck
+    }
+}
+
+/// Checks the authenticators of the new bundles among these messages. Their signatures share one batch.
+pub fn check_together(precheck: &Precheck, horizon: Horizon, messages: &mut [Prechecked]) {
+    if !precheck.leads(horizon) {
+        return;
+    }
+    let unchecked = messages
+        .iter_mut()
+        .filter_map(|message| match &mut message.0 {
+            Content::Submit {
+                retry: false,
+                bundle,
+                authentic: place @ None,
+                ..
+            } => Some((bundle.clone(), place)),
+            _ => None,
+        });
+    let (bundles, places): (Vec<_>, Vec<_>) = unchecked.unzip();
+    if !bundles.is_empty() {
+        let results = precheck.verifier.check_each_submitted(&bundles);
+        for (place, result) in places.into_iter().zip(results) {
+            *place = Some(result);
+        }
+    }
 }
 
 impl Precheck {
@@ -179,8 +214,13 @@ impl Precheck {
             verifier,
             pool,
             seen: vec![(Regency(0), Decree::NONE); window],
+            collects: false,
             configuration,
         }
+    }
+
+    fn leads(&self, horizon: Horizon) -> bool {
+        self.configuration.leader(horizon.regency) == self.me
     }
 
     /// Checks a message, if that is worth it. Otherwise the replica gets the plain message.
@@ -278,9 +318,8 @@ impl Precheck {
         retry: bool,
         bundle: Bundle,
     ) -> Prechecked {
-        let leads = self.configuration.leader(horizon.regency) == self.me;
         // The replica may know a retry already. Then it does not check the signature again.
-        let authentic = (leads && !retry).then(|| {
+        let authentic = (self.leads(horizon) && !retry && !self.collects).then(|| {
             self.verifier
                 .check_submitted(&bundle.view(), &bundle.digest())
         });

@@ -1,0 +1,106 @@
+//! Which learners send a current follower the bodies.
+//!
+//! | the recent bodies are | they come from | why |
+//! |---|---|---|
+//! | short | one learner | the slowest of several would delay each decree |
+//! | long | all learners but the leader, in turn by decree | otherwise the uplink of one learner would limit the cluster |
+//!
+//! A source that lies or is late gets no turn for a while. The leader is a source only if no other is left.
+
+use std::time::Duration;
+
+use super::held::Stripe;
+use crate::types::{NodeId, NodeSet, Time};
+
+/// The sources take turns from this mean length of a body on, until it is below a quarter of it.
+const LONG_BYTES: usize = 8 << 10;
+/// How long a source that has failed gets no turn.
+const SUSPENSION: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Sources {
+    /// Followers with different turns choose different single sources.
+    turn: usize,
+    chosen: NodeSet,
+    take_turns: bool,
+    suspended: NodeSet,
+    suspended_until: Time,
+}
+
+impl Sources {
+    pub fn new(turn: usize) -> Sources {
+        Sources {
+            turn,
+            ..Sources::default()
+        }
+    }
+
+    pub fn all(&self) -> NodeSet {
+        self.chosen
+    }
+
+    pub fn of(&self, decree: u64) -> Option<NodeId> {
+        let place = decree.checked_rem(self.chosen.len() as u64)?;
+        self.chosen.iter().nth(usize::try_from(place).ok()?)
+    }
+
+    /// None if this learner sends only digests.
+    pub fn stripe(&self, node: NodeId) -> Option<Stripe> {
+        let place = self.chosen.iter().position(|one| one == node)?;
+        Some(Stripe {
+            place: u8::try_from(place).ok()?,
+            last: u8::try_from(self.chosen.len() - 1).ok()?,
+        })
+    }
+
+    /// The follower has taken a decree, and recent bodies have this mean length.
+    pub fn on_body(&mut self, bytes_each: usize) {
+        self.take_turns =
+            bytes_each >= LONG_BYTES || self.take_turns && bytes_each >= LONG_BYTES / 4;
+    }
+
+    /// The body from this source was wrong or late.
+    pub fn suspend(&mut self, node: NodeId, now: Time) {
+        self.suspended.insert(node);
+        self.suspended_until = now + SUSPENSION;
+    }
+
+    /// Chooses among the learners that hold the question. Returns whether the sources have changed.
+    pub fn choose(
+        &mut self,
+        sound: NodeSet,
+        leader: NodeId,
+        may_take_turns: bool,
+        now: Time,
+    ) -> bool {
+        if sound.is_empty() {
+            return false;
+        }
+        let others = sound.minus(NodeSet::one(leader));
+        let eligible = if others.len() > 1 { others } else { sound };
+        if now >= self.suspended_until {
+            self.suspended = NodeSet::EMPTY;
+        }
+        let mut candidates = eligible.minus(self.suspended);
+        if candidates.is_empty() {
+            // All have failed. Only those that were the last sources stay suspended.
+            self.suspended = self.chosen;
+            candidates = Some(eligible.minus(self.chosen))
+                .filter(|it| !it.is_empty())
+                .unwrap_or(eligible);
+        }
+        let chosen = if self.take_turns && may_take_turns {
+            candidates.iter().take(u8::MAX.into()).collect()
+        } else if self.chosen.len() == 1 && self.chosen.minus(candidates).is_empty() {
+            self.chosen
+        } else {
+            self.turn = self.turn.wrapping_add(1);
+            candidates
+                .iter()
+                .skip(self.turn % candidates.len())
+                .take(1)
+                .collect()
+        };
+        std::mem::replace(&mut self.chosen, chosen) != chosen
+    }
+}
