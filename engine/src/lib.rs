@@ -120,6 +120,7 @@ pub mod __private;
 mod body_coding;
 #[doc(hidden)]
 pub mod client;
+mod crowding;
 #[doc(hidden)]
 pub mod discovery;
 #[doc(hidden)]

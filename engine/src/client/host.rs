@@ -31,6 +31,7 @@ use super::{
     CallOutcome, ClientCore, ClientEffects, ClientSetup, OpenError, ReadOutcome, SessionHandle,
 };
 use crate::configuration::Configuration;
+use crate::crowding;
 use crate::discovery::Discovery;
 use crate::encoder::MessageEncoder;
 use crate::message::wire::{self, Bounds};
@@ -388,6 +389,9 @@ impl Service for ClientHost<'_> {
         self.silence.interrupt();
         self.is_admitted = true;
         if is_about_order(bytes) {
+            if let Some(gap) = crowding::gap_in(bytes) {
+                return self.core.on_crowding(from, gap, now);
+            }
             return self.application.order_answered(from, bytes);
         }
         let (epoch, bytes) = wire::split_epoch(bytes);

@@ -312,6 +312,8 @@ impl Tail {
             self.subscription.renew();
         }
         self.subscription.ask_due(now, |node, is_anew| {
+            // Longer bodies shrink the window. It must not end before the follower renews it.
+            self.renews_at = self.renews_at.min(from + window / 4);
             let stripe = self.sources.stripe(node);
             let question = Held::Decrees {
                 from,

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::configuration::Admission;
 use crate::configuration::testing::cluster;
+use crate::configuration::{Admission, PROTOCOL_VERSION};
 use crate::execution::changes::Keys;
 use crate::execution::link::digest_of_note;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
 use crate::order::awaited_change::{AwaitedChange, ChangeStep};
+use crate::order::held::ChainVote;
 use crate::order::messages::Content;
 use crate::quorum::FaultModel;
 
@@ -29,6 +30,10 @@ impl Follower {
     /// Three learners hold its question. Node 0 leads.
     fn current() -> Follower {
         let configuration = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+        Follower::of(configuration.with_version(PROTOCOL_VERSION))
+    }
+
+    fn of(configuration: crate::configuration::Configuration) -> Follower {
         let reader = Reader::new(1, 0);
         let mut follower = Follower {
             view: (Arc::new(configuration), NodeId(0)),
@@ -111,6 +116,61 @@ impl Follower {
             batch.body(),
         ]
         .concat()
+    }
+
+    /// The message of a decree whose note is long enough to count as a long body.
+    fn long_message(&self, decree: u64) -> Vec<u8> {
+        let short = self.message(decree, 0);
+        let mut note = Note::parse(&short[44..]).unwrap();
+        let body = &short[44 + note.to_bytes().len()..];
+        note.assembled = vec![(0, Arc::new(vec![7; 400_000]))];
+        let note = note.to_bytes();
+        [&short[..8], &digest_of_note(&note), &note, body].concat()
+    }
+
+    /// The three learners send what the follower has asked of them, and it takes all that.
+    fn serve(&mut self, questions: &mut BTreeMap<NodeId, Held>, decree: u64) -> Option<NodeId> {
+        for (node, question) in std::mem::take(&mut self.asked) {
+            questions.insert(node, question);
+            self.gets(node, decree.to_le_bytes().into());
+        }
+        let (message, mut source) = (self.long_message(decree), None);
+        for (node, question) in questions {
+            let Held::Decrees {
+                below,
+                has_bodies,
+                stripe,
+                ..
+            } = *question
+            else {
+                panic!("{question:?}");
+            };
+            if decree < below {
+                let is_source = has_bodies && stripe.has(decree);
+                assert!(!is_source || source.replace(*node).is_none(), "two bodies");
+                self.gets(
+                    *node,
+                    message[..if is_source { message.len() } else { 44 }].into(),
+                );
+            }
+        }
+        assert_eq!(self.step(), format!("[{decree}]"));
+        source
+    }
+
+    fn gets_tentative(&mut self, node: NodeId, vote: ChainVote, time: u64) {
+        let head = Head {
+            decree: 1,
+            vote: Some(vote),
+        }
+        .to_bytes();
+        let message = self.message(1, time);
+        let end = if node == self.source {
+            message.len()
+        } else {
+            44
+        };
+        self.gets(node, [&head, &message[8..end]].concat());
     }
 
     fn gets_digest(&mut self, node: NodeId, decree: u64) {
@@ -324,5 +384,107 @@ fn the_leader_is_no_source_while_another_learner_can_be() {
         follower.step();
         let next = follower.tail.sources.of(1).unwrap();
         assert!(next != source && follower.others.contains(&next));
+    }
+}
+
+const VOTE: ChainVote = ChainVote {
+    epoch: 0,
+    regency: 0,
+    chain: [1; 32],
+};
+
+#[test]
+fn a_tentative_note_needs_equal_votes_of_all_but_f_acceptors() {
+    let (epoch, regency, chain) = (1, 1, [2; 32]);
+    for (third, expected) in [
+        (VOTE, "[1]"),
+        (ChainVote { epoch, ..VOTE }, "wait"),
+        (ChainVote { regency, ..VOTE }, "wait"),
+        (ChainVote { chain, ..VOTE }, "wait"),
+    ] {
+        let mut follower = Follower::current();
+        let [first, second] = follower.others;
+        follower.gets_tentative(follower.source, VOTE, 0);
+        follower.gets_tentative(first, VOTE, 0);
+        follower.now = follower.now + ONE_WAY * 100;
+        assert_eq!(follower.step(), "wait", "f+1 notes may be undone");
+        follower.gets_tentative(second, third, 0);
+        assert_eq!(follower.step(), expected);
+    }
+}
+
+#[test]
+fn a_voter_cannot_choose_the_note() {
+    let mut follower = Follower::current();
+    follower.gets_tentative(follower.source, VOTE, 7);
+    for node in follower.others {
+        follower.gets_tentative(node, VOTE, 0);
+    }
+    assert_eq!(follower.step(), "Read", "it fetches the body of the others");
+    assert!(follower.reader.is_fetching());
+}
+
+#[test]
+fn with_a_silent_learner_the_leader_votes_or_the_decision_brings_the_decree() {
+    for has_leader_voted in [true, false] {
+        let mut follower = Follower::current();
+        let other = follower.others[0];
+        follower.gets_tentative(follower.source, VOTE, 0);
+        follower.gets_tentative(other, VOTE, 0);
+        assert_eq!(follower.step(), "wait");
+        assert!(follower.asked.iter().any(|one| one.0 == NodeId(0)));
+        if has_leader_voted {
+            follower.gets_tentative(NodeId(0), VOTE, 0);
+        } else {
+            // The source does not send the body again.
+            follower.gets_digest(follower.source, 1);
+            assert_eq!(follower.step(), "wait", "it counts once");
+            follower.gets_digest(other, 1);
+        }
+        assert_eq!(follower.step(), "[1]");
+    }
+}
+
+#[test]
+fn a_learner_that_has_decided_counts_as_a_voter_for_its_own_note() {
+    for (time, expected) in [(0, "[1]"), (7, "wait")] {
+        let mut follower = Follower::current();
+        let [first, second] = follower.others;
+        follower.gets_tentative(follower.source, VOTE, 0);
+        follower.gets_tentative(first, VOTE, 0);
+        follower.gets(second, follower.message(1, time)[..44].into());
+        assert_eq!(follower.step(), expected);
+    }
+}
+
+#[test]
+fn long_bodies_come_from_all_learners_but_the_leader_unless_nodes_may_be_old() {
+    for (version, expected) in [(PROTOCOL_VERSION, vec![10; 3]), (4, vec![30])] {
+        let configuration = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+        let mut follower = Follower::of(configuration.with_version(version));
+        follower.tail.subscription.renew();
+        follower.step();
+        let (mut questions, mut bodies) = (BTreeMap::new(), BTreeMap::<NodeId, u32>::new());
+        for decree in 1..=31 {
+            let source = follower.serve(&mut questions, decree).unwrap();
+            *bodies.entry(source).or_default() += u32::from(decree > 1);
+        }
+        assert_eq!(Vec::from_iter(bodies.into_values()), expected);
+    }
+}
+
+/// Any renewal ends the window where the present length of the bodies puts it.
+#[test]
+fn a_window_that_shrinks_is_renewed_before_it_ends() {
+    let mut follower = Follower::current();
+    follower.tail.bytes_each = 100;
+    follower.tail.renews_at = 0;
+    follower.step();
+    let mut questions = BTreeMap::new();
+    for decree in 1..100 {
+        if decree == 10 {
+            follower.tail.subscription.renew();
+        }
+        follower.serve(&mut questions, decree);
     }
 }

@@ -8,6 +8,9 @@
 //! where only we do. [`RecvBuffers`] also links the chunks of each socket, so nothing is allocated
 //! after the start. If all buffers are in use, receives end with `ENOBUFS`. The driver restarts
 //! them when buffers are free again, and until then the kernel's socket buffers hold the data.
+//!
+//! The kernel takes the buffers in turn. So the ring begins with a few, which stay in the caches, and
+//! gets more whenever half of them are in use.
 
 #![expect(
     unsafe_code,
@@ -25,6 +28,7 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 /// The ring has only one group of buffers.
 pub(super) const GROUP: u16 = 0;
 const NONE: u16 = u16::MAX;
+const FIRST_BUFFERS: u16 = 8;
 /// Small messages touch only the front of a buffer. At equal offsets within pages, the fronts would
 /// compete for few cache sets.
 const STAGGER_BYTES: usize = 9 * 64;
@@ -38,7 +42,9 @@ pub(super) struct RecvBuffers {
     count: u16,
     /// How many entries were ever put into the ring, modulo 2^16, as the kernel requires.
     tail: u16,
+    /// How many buffers are not in the ring, and how many have ever been in it.
     held: u16,
+    offered: u16,
     chunks: Box<[ReceivedChunk]>,
 }
 
@@ -98,6 +104,7 @@ impl RecvBuffers {
             count,
             tail: 0,
             held: count,
+            offered: 0,
             chunks: vec![
                 ReceivedChunk {
                     at: 0,
@@ -108,11 +115,17 @@ impl RecvBuffers {
             ]
             .into_boxed_slice(),
         };
-        for buffer in 0..count {
-            buffers.put(buffer);
-        }
-        buffers.publish();
+        buffers.offer(FIRST_BUFFERS);
         Ok(buffers)
+    }
+
+    /// Puts up to `more` unused buffers into the ring.
+    fn offer(&mut self, more: u16) {
+        let end = self.count.min(self.offered.saturating_add(more));
+        for buffer in std::mem::replace(&mut self.offered, end)..end {
+            self.put(buffer);
+        }
+        self.publish();
     }
 
     /// Registers the buffers with `ring` as its [`GROUP`]. The caller ensures that `self` outlives
@@ -139,10 +152,13 @@ impl RecvBuffers {
     /// Appends the bytes that the kernel has received into `buffer` to `chunks`.
     pub fn received(&mut self, chunks: &mut ReceivedChunks, buffer: u16, bytes: u32) {
         assert!(
-            buffer < self.count && bytes as usize <= self.buffer_bytes,
+            buffer < self.offered && bytes as usize <= self.buffer_bytes,
             "the kernel names buffers of ours and fills no more than they hold"
         );
         self.held += 1;
+        if self.offered < self.count && self.count - self.held < self.offered / 2 {
+            self.offer(self.offered);
+        }
         if bytes == 0 {
             self.put(buffer);
             self.publish();
@@ -309,6 +325,24 @@ mod tests {
             assert!(b.is_empty());
             assert_eq!(buffers.tail.wrapping_sub(head), 4, "all are back");
         }
+    }
+
+    #[test]
+    fn the_ring_grows_only_while_its_buffers_are_in_use() {
+        let mut buffers = RecvBuffers::new(64, 10).unwrap();
+        let (mut head, mut chunks) = (0, ReceivedChunks::default());
+        for _ in 0..100 {
+            fill(&mut buffers, &mut head, &mut chunks, b"one");
+            buffers.discard(&mut chunks);
+        }
+        assert_eq!(buffers.offered, FIRST_BUFFERS);
+        for byte in 0..64 {
+            fill(&mut buffers, &mut head, &mut chunks, &[byte]);
+        }
+        assert!(!buffers.any_free());
+        let mut all = [0; 64];
+        buffers.read(&mut chunks, &mut all);
+        assert!(all.into_iter().eq(0..64));
     }
 
     #[test]

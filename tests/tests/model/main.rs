@@ -16,7 +16,8 @@
 //! Mode `lean` has a model of its own in `model/lean/`, described in `model/lean/decree.rs`.
 //! Another one, `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes
 //! it. `model/clocks.rs` has the clocks of mode `lean`. `model/tentative.rs` searches chains of
-//! tentative answers. `model/late_copies.rs` has appends that outlive their keys, and
+//! tentative answers, and `model/followers.rs` tentative notes.
+//! `model/late_copies.rs` has appends that outlive their keys, and
 //! `model/producers.rs` named producers. `model/usage.rs` has the debts of the gate.
 //! `model/keys/` has clients that get new keys, and a member that resists its expulsion.
 //! `model/salvage.rs` settles a decree from the votes of a
@@ -84,6 +85,7 @@ mod broken;
 mod clocks;
 mod counterexample;
 mod decree;
+mod followers;
 mod forgetful;
 mod form;
 mod keys {

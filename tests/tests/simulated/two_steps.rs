@@ -177,6 +177,50 @@ fn with_tentative_execution_a_client_has_its_answer_one_unit_earlier() {
     }
 }
 
+/// From each call until a follower has its decree, in units.
+fn to_follower(model: FaultModel, f: usize, tentative: bool, from: u64) -> Vec<u64> {
+    let mut scenario = Scenario::unit(model, f, Topology::Shared, UNIT_NS);
+    scenario.tuning.tentative = tentative;
+    scenario.version = twostep_engine::configuration::PROTOCOL_VERSION;
+    let mut world = World::new(scenario, 1, &Honest, false);
+    open_sessions(&mut world);
+    world.keep_observed();
+    change_leaders(&mut world, Regency(from));
+    world.add_current_follower(1);
+    let pause = Duration::from_nanos(20 * UNIT_NS);
+    let mut call = || {
+        world.run(pause, |_| false).expect("clean");
+        world.take_followed();
+        let (called, before) = (world.now, world.committed);
+        world.ask(0, 1);
+        assert!(
+            world
+                .run(Duration::MAX, |world| world.committed > before)
+                .expect("clean")
+        );
+        world.run(pause, |_| false).expect("clean");
+        let (_, at) = *world.take_followed().last().expect("it has the decree");
+        (at.0 - called.0).div_ceil(UNIT_NS)
+    };
+    // The first tentative note makes the follower ask all learners.
+    call();
+    (0..CALLS).map(|_| call()).collect()
+}
+
+#[test]
+fn with_tentative_execution_a_follower_has_an_operation_after_three_units() {
+    for (f, from) in [(1, 0), (2, 0), (1, 1)] {
+        for model in [FaultModel::Lean, FaultModel::Fab] {
+            assert_eq!(
+                to_follower(model, f, true, from),
+                [3; CALLS],
+                "{model}, f = {f}"
+            );
+        }
+    }
+    assert_eq!(to_follower(FaultModel::Lean, 1, false, 0), [4; CALLS]);
+}
+
 /// Without prompt acknowledgements, a leader could hold the next call back, or repeat its proposals.
 #[test]
 fn adjacent_nodes_send_less_and_delay_no_call() {

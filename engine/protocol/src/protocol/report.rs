@@ -111,6 +111,11 @@ pub fn answered_vote(replica: &Replica) -> Option<Vote> {
     replica.protocols.ordering.answered_vote()
 }
 
+/// The shortest recent round trip to a quorum.
+pub fn to_quorum(replica: &Replica) -> Option<Duration> {
+    replica.protocols.round_trips.to_quorum()
+}
+
 /// Whether this learner holds a certified snapshot of its epoch.
 pub fn holds_snapshot(replica: &Replica) -> bool {
     replica.protocols.transfer.snapshots.held() > Decree::NONE

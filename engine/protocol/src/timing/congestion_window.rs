@@ -62,7 +62,7 @@ const SECOND: u128 = 1_000_000_000;
 #[derive(Debug)]
 pub struct CongestionWindow {
     /// A batch may always have this many bytes.
-    batch_min: u64,
+    pub(super) batch_min: u64,
     /// Until batches have queued, this many bytes may be in flight.
     pub(crate) first: u64,
     /// A shorter round trip counts as this one.
@@ -272,6 +272,11 @@ impl CongestionWindow {
     /// The time from sending a lone batch to its acknowledgement. Zero until it is measured.
     pub fn round_trip(&self) -> Duration {
         self.round_trip
+    }
+
+    /// How many batches are in flight.
+    pub(super) fn count(&self) -> usize {
+        self.in_flight.len()
     }
 
     /// Whether nothing is in flight.

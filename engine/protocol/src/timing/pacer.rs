@@ -6,8 +6,9 @@
 //! | anything, while nothing is in flight | at once |
 //! | more than the [`CongestionWindow`] has room for | with an answer |
 //! | half a *full* batch or more | at once, so that client, links, disks and execution overlap |
-//! | less, on a LAN | when nothing is in flight: it would only queue for processors and disks |
+//! | less, on a LAN | when nothing is in flight: it would only queue for processors and disks. An idle leader overlaps two tiny batches |
 //! | less, on a longer route | a *gap* after the last batch, which is short while no batches queue |
+//! | less, while the leader says that processors are the limit | after the gap that it asks for, or when nothing is in flight |
 
 use std::time::Duration;
 
@@ -19,13 +20,22 @@ const PARTS: usize = 8;
 /// A full batch has at least this many bytes for each node, because each node adds to the fixed cost. A new
 /// client may send as many at once.
 const FULL_BYTES_PER_NODE: usize = 48 << 10;
+/// A leader on a LAN overlaps two batches that have at most this many bytes together.
+const LIGHT_BYTES: usize = 4 << 10;
 /// At most this many small batches leave in one round trip.
 pub(crate) const BATCHES_MAX: u32 = 64;
 /// A client with a shorter round trip is on the LAN of its nodes.
 const LAN: Duration = Duration::from_millis(5);
 /// The shortest round trip that counts for a leader's window.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(25);
-/// How long a grant or a quick answer counts. While their cause lasts, new ones come much sooner.
+/// A client's bundle may always have this many bytes.
+const BUNDLE_MIN: u64 = 512;
+/// The same while processors are the limit. Small bundles would keep the rate low, the rate would keep
+/// windows and grants small, and these the bundles.
+const CROWDED_BUNDLE_MIN: u64 = 16 << 10;
+/// The longest gap that a leader can ask for.
+const CROWDED_GAP_MAX: Duration = Duration::from_millis(200);
+/// How long a grant, a notice or a quick answer counts. While their cause lasts, new ones come much sooner.
 const SIGN_LASTS: Duration = Duration::from_secs(2);
 
 /// What may be sent.
@@ -51,13 +61,15 @@ pub struct Pacer {
     /// A quick answer has shown a LAN. The round trip may have been measured while processors were busy, and
     /// overlapping batches would keep them busy.
     quick_until: Option<Time>,
+    /// The gap that a crowded leader has asked for, and until when.
+    crowding: Option<(Duration, Time)>,
 }
 
 impl Pacer {
     pub fn of_client(nodes: usize) -> Pacer {
         // Its leader may have many other clients. Answers that are slow because of them must not close
         // the window.
-        let mut window = CongestionWindow::new(512, ROUND_TRIP_MIN * 2);
+        let mut window = CongestionWindow::new(BUNDLE_MIN, ROUND_TRIP_MIN * 2);
         window.first = FULL_BYTES_PER_NODE as u64;
         // More bundles would wait longer for processors than their calls wait here.
         Pacer::new(window, nodes, Duration::from_millis(2))
@@ -81,6 +93,7 @@ impl Pacer {
             held_until: Time(0),
             granted_until: None,
             quick_until: None,
+            crowding: None,
         }
     }
 
@@ -90,6 +103,9 @@ impl Pacer {
             self.window.limit(None);
         }
         self.quick_until.take_if(|until| *until <= now);
+        if self.crowding.is_some_and(|(_, until)| until <= now) {
+            self.end_crowding();
+        }
         if self.window.newest.take().is_some_and(|took| took < LAN) {
             self.quick_until = Some(now + SIGN_LASTS);
         }
@@ -102,11 +118,23 @@ impl Pacer {
         let part = (self.window.in_flight_bytes() + waiting) / PARTS;
         let full = most.min(part.max(FULL_BYTES_PER_NODE * self.nodes));
         // Half will do, or a leader would hold back the full bundle of a client.
-        if waiting >= full / 2 || self.window.is_empty() || self.sent_at + self.gap() <= now {
+        let is_large = waiting >= full / 2;
+        if is_large || self.is_idle(waiting) || self.sent_at + self.gap() <= now {
             Room::Bytes(full)
         } else {
             Room::Until(Some(self.gathers_until()))
         }
+    }
+
+    /// A client on a LAN waits for the answer to its last bundle. So its leader does not wait again, while
+    /// it has little to do and nothing queues.
+    fn is_idle(&self, waiting: usize) -> bool {
+        let is_light = self.window.in_flight_bytes() + waiting <= LIGHT_BYTES;
+        self.window.is_empty()
+            || self.is_on_lan == Some(true)
+                && is_light
+                && self.window.count() == 1
+                && !self.window.queues()
     }
 
     /// The most bytes of an item that the links can take as one batch.
@@ -123,6 +151,11 @@ impl Pacer {
     }
 
     fn gap(&self) -> Duration {
+        let asked = self.crowding.map_or_default(|(gap, _)| gap);
+        self.own_gap().max(asked)
+    }
+
+    fn own_gap(&self) -> Duration {
         let (round_trip, is_granted) = (self.window.round_trip(), self.granted_until.is_some());
         let is_short = !round_trip.is_zero() && round_trip < LAN || self.quick_until.is_some();
         if self.is_on_lan.unwrap_or(is_short && !is_granted) {
@@ -167,6 +200,19 @@ impl Pacer {
         self.granted_until = bytes.map(|_| now + SIGN_LASTS);
     }
 
+    /// Processors limit the cluster, and the leader asks for this gap. An answer ends each gap, so a
+    /// lying leader gains nothing that it could not get by delaying the answer.
+    pub fn on_crowding(&mut self, gap: Duration, now: Time) {
+        self.crowding = Some((gap.min(CROWDED_GAP_MAX), now + SIGN_LASTS));
+        self.window.batch_min = CROWDED_BUNDLE_MIN;
+    }
+
+    fn end_crowding(&mut self) {
+        if self.crowding.take().is_some() {
+            self.window.batch_min = BUNDLE_MIN;
+        }
+    }
+
     /// The leader has refused a bundle.
     pub fn hold_until(&mut self, until: Time) {
         self.held_until = until;
@@ -179,6 +225,7 @@ impl Pacer {
     /// The wishes of the old leader are void.
     pub fn on_new_leader(&mut self) {
         (self.held_until, self.granted_until, self.sent_at) = (Time(0), None, Time(0));
+        self.end_crowding();
         self.window.limit(None);
     }
 }
@@ -230,9 +277,40 @@ mod tests {
     }
 
     #[test]
+    fn an_idle_leader_overlaps_two_tiny_batches_and_no_more() {
+        assert!(overlaps(100, MS));
+        let mut pacer = Pacer::of_leader(4);
+        pacer.on_pings([MS / 2; 2], true);
+        pacer.on_sent(1, 100, false, Time(0));
+        pacer.on_sent(2, 100, false, Time(0));
+        assert!(matches!(pacer.room(100, Time(0) + MS), Room::Until(_)));
+    }
+
+    /// Its first answer was slow, so the client believes in a long route.
+    #[test]
+    fn a_crowded_client_sends_one_large_bundle_for_each_answer() {
+        let (mut pacer, now) = (Pacer::of_client(4), Time(0) + MS * 300);
+        pacer.on_sent(1, 600, false, Time(0));
+        pacer.window.on_acknowledged(1, now);
+        pacer.on_grant(1000, now);
+        pacer.on_sent(2, 400, false, now);
+        assert_eq!(pacer.room(600, now + MS * 20), Room::Bytes(512));
+
+        pacer.on_crowding(Duration::MAX, now);
+        assert_eq!(
+            pacer.room(600, now + MS * 20),
+            Room::Until(Some(now + CROWDED_GAP_MAX))
+        );
+        pacer.window.on_acknowledged(2, now + MS * 30);
+        assert_eq!(pacer.room(6000, now + MS * 30), Room::Bytes(16 << 10));
+        pacer.room(0, now + SIGN_LASTS);
+        assert_eq!((pacer.crowding, pacer.window.batch_min), (None, BUNDLE_MIN));
+    }
+
+    #[test]
     fn a_longer_route_ends_the_lan_and_a_queue_does_not() {
-        assert!(!overlaps(100, MS));
-        assert!(overlaps(100, MS * 40));
+        assert!(!overlaps(LIGHT_BYTES, MS));
+        assert!(overlaps(LIGHT_BYTES, MS * 40));
         assert!(!overlaps(1 << 20, MS * 40));
     }
 }

@@ -77,6 +77,13 @@ impl ClientCore {
         self.counters.bundles += self.sender.send_all(false, to, fx);
     }
 
+    /// A node says that processors limit the cluster. Only the leader can know that.
+    pub(in crate::client) fn on_crowding(&mut self, from: NodeId, gap: Duration, now: Time) {
+        if from == self.leader() {
+            self.pacer.on_crowding(gap, now);
+        }
+    }
+
     /// When the calls that wait get their next try. None if none wait, or they wait for an answer or a link.
     pub(in crate::client) fn sends_at(&self) -> Option<Time> {
         let sends = !self.fresh.is_empty() && self.first_hop().is_some();

@@ -8,6 +8,7 @@ use tracing::{debug, error, info, warn};
 use twostep_protocol::__private::answered_vote;
 
 use super::client_pauses::{AuthCheck, cost};
+use super::crowd_watch::CrowdWatch;
 use super::ports::Links;
 use crate::journal::Recorder;
 use crate::machine::{
@@ -48,6 +49,7 @@ pub(crate) struct Outbox {
     pub wasted: Vec<(ClientId, Duration)>,
     pub counts: EventCounts,
     pub stages: Stages,
+    pub(super) crowd: CrowdWatch,
     pub timeline: Timeline,
     /// Whether the clients have yet to learn of a new leader.
     pub leader_changed: bool,
@@ -70,6 +72,7 @@ impl Outbox {
             wasted: Vec::new(),
             counts: EventCounts::default(),
             stages: Stages::new(window),
+            crowd: CrowdWatch::default(),
             timeline,
             leader_changed: false,
         }
@@ -186,7 +189,12 @@ impl<L: Links> Effects for Sink<'_, L> {
         if let Some(simulator) = self.links.simulator() {
             simulator.on_event(event);
         }
-        let Outbox { counts, stages, .. } = &mut *self.outbox;
+        let Outbox {
+            counts,
+            stages,
+            crowd,
+            ..
+        } = &mut *self.outbox;
         match event {
             Event::Proposed {
                 decree,
@@ -196,6 +204,7 @@ impl<L: Links> Effects for Sink<'_, L> {
             } => {
                 stages.record(Stage::Batch, waited);
                 stages.proposed(decree, self.now);
+                crowd.on_proposed(bundles);
                 counts.proposals += 1;
                 counts.bundles_proposed += u64::from(bundles);
             }
@@ -208,7 +217,9 @@ impl<L: Links> Effects for Sink<'_, L> {
                 path: Path::Votes,
                 ..
             } => {
-                stages.learned(decree, self.now);
+                if let Some(took) = stages.learned(decree, self.now) {
+                    crowd.on_decided(took);
+                }
                 counts.decrees_by_votes += 1;
             }
             Event::Learned {

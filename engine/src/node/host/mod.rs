@@ -16,6 +16,7 @@ mod base_snapshot;
 mod change_log;
 mod client_pauses;
 pub mod control;
+mod crowd_watch;
 mod effects;
 pub mod execution;
 mod gating;

@@ -3,16 +3,18 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use twostep_protocol::__private::fill_window;
+use twostep_protocol::__private::{fill_window, to_quorum};
 
 use super::execution::NodeExecutor;
 use super::outcome::{ExecutionOutcome, Spare};
 use super::ports::Links;
 use super::replica_host::Host;
 use super::snapshots::FromSnapshots;
+use crate::crowding;
 use crate::journal::Recorder;
 use crate::machine::{Input, SnapshotOutcome};
 use crate::node::NodeError;
+use crate::node::observe::refused_time::thread_demand;
 use crate::node::observe::stages::Stage;
 use crate::node::order::{FollowerLink, OrderView};
 use crate::platform;
@@ -44,6 +46,7 @@ impl Host {
             }
         }
         self.discover(links, time);
+        self.watch_crowd(links, time);
         if let Some(ended) = self.outbox.ended.take() {
             // Flush first: peers wait for the epoch's last messages, and a new journal takes
             // several syncs.
@@ -57,6 +60,24 @@ impl Host {
         self.serve_peers(links, time);
         self.serve_control(links, now);
         links.flush();
+    }
+
+    /// Simulated nodes have no processor to ask about.
+    fn watch_crowd(&mut self, links: &mut impl Links, now: Time) {
+        let route = || {
+            self.machine
+                .replica()
+                .and_then(to_quorum)
+                .unwrap_or_default()
+        };
+        if links.simulator().is_none()
+            && let Some(gap) = self.outbox.crowd.turn(now, thread_demand, route)
+        {
+            let notice = crowding::notice_of(gap);
+            for client in links.clients() {
+                links.tell_client(client, &notice);
+            }
+        }
     }
 
     /// Sends the messages of the order's threads, and orders NOOPs for a node with a corrupt

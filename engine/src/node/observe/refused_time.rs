@@ -65,6 +65,14 @@ pub(crate) fn thread_time() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
+/// How long this thread has run, or has waited for a processor. Only Linux tells the waiting time.
+#[expect(clippy::disallowed_methods, reason = "simulated nodes do not ask")]
+pub(crate) fn thread_demand() -> Duration {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let waited = statistics.split(' ').nth(1).and_then(|it| it.parse().ok());
+    thread_time() + Duration::from_nanos(waited.unwrap_or(0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

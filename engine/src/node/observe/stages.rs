@@ -108,12 +108,12 @@ impl Stages {
         }
     }
 
-    /// Votes decided a decree.
-    pub fn learned(&mut self, decree: Decree, now: Time) {
+    /// Votes decided a decree. Returns how long that took, if the node has seen the proposal.
+    pub fn learned(&mut self, decree: Decree, now: Time) -> Option<Duration> {
         let (proposed, at) = *self.slot(decree);
-        if proposed == decree {
-            self.record(Stage::Quorum, now.since(at));
-        }
+        let took = (proposed == decree).then(|| now.since(at))?;
+        self.record(Stage::Quorum, took);
+        Some(took)
     }
 
     /// The summaries by name, for status. The journal measures its `syncs` itself.

@@ -25,7 +25,7 @@ const CLIENT_HELD_MAX: usize = 1024;
 const EXPIRY: Duration = Duration::from_secs(15);
 /// One turn sends at most this many decrees per follower, and this many bytes in total. So lagging
 /// followers do not delay the loop's other work.
-const TURN_DECREES_MAX: usize = 8;
+const TURN_DECREES_MAX: usize = 32;
 const TURN_BYTES_MAX: usize = 1 << 20;
 /// The fixed cost of a message, charged against the turn's bytes.
 const MESSAGE_BYTES: usize = 4 << 10;

@@ -12,10 +12,11 @@ use crate::message::{
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::checkpoint::Agreement;
 use crate::protocol::ordering::execution_pace::ExecutionPace;
+use crate::protocol::ordering::few_replies::{CLIENTS_MIN, has_turn, others_reply};
 use crate::protocol::ordering::learner::{Learner, chain};
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Vote;
-use crate::types::{Decree, Digest, NodeId, NodeSet};
+use crate::types::{Decree, Digest, NodeId};
 
 #[derive(Debug)]
 pub(crate) struct Execution {
@@ -350,8 +351,14 @@ impl Ordering {
     fn reply(&mut self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
         let (regency, member) = (self.regency, turn.member);
         let full = member.quorums().full_replies;
-        let in_full = replies_in_full(member.learners(), member.me, decree, full);
+        let in_full = has_turn(member.learners(), member.me, decree, full);
+        let is_spare = self.is_near
+            && replies.groups().nth(CLIENTS_MIN - 1).is_some()
+            && others_reply(member, &self.witness, decree);
         for (client, entries, digest) in replies.sealed() {
+            if is_spare && !self.retrying.has(client, turn.now) {
+                continue;
+            }
             let message = if in_full || entries.bytes().len() <= digest.0.len() {
                 Message::Replies { regency, entries }
             } else {
@@ -362,9 +369,10 @@ impl Ordering {
     }
 
     /// Answers a client's retry with what the session table holds of it.
-    pub fn answer_retry(&self, found: &Replies, turn: &mut Turn<'_>) {
+    pub fn answer_retry(&mut self, found: &Replies, turn: &mut Turn<'_>) {
         let regency = self.regency;
         for (client, entries) in found.groups().filter(|_| self.execution.diverged.is_none()) {
+            self.retrying.add(client, turn.now);
             turn.fx
                 .send(To::Client(client), &Message::Found { regency, entries });
         }
@@ -469,13 +477,6 @@ impl Ordering {
         turn.agenda.learn = true;
         true
     }
-}
-
-/// Whether `me` is one of the `full` learners that reply to a decree in full. They take turns.
-fn replies_in_full(learners: NodeSet, me: NodeId, decree: Decree, full: usize) -> bool {
-    let all = learners.len() as u64;
-    let place = learners.iter().take_while(|node| *node < me).count() as u64;
-    (place + all - decree.0 % all) % all < full as u64
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::replies_in_full;
+use super::has_turn;
 use crate::configuration::{Admission, Limits};
 use crate::machine::{Input, Machine, Record, Replies, SnapshotOutcome, To};
 use crate::marks::record_marks;
@@ -51,7 +51,7 @@ fn three_learners_reply_in_full_and_take_turns() {
     let learners: NodeSet = [2, 3, 5, 11].map(NodeId).into_iter().collect();
     let mut turns = [0; 12];
     for decree in 1..=40 {
-        let in_full = |node: &NodeId| replies_in_full(learners, *node, Decree(decree), 3);
+        let in_full = |node: &NodeId| has_turn(learners, *node, Decree(decree), 3);
         let full: Vec<NodeId> = learners.iter().filter(in_full).collect();
         assert_eq!(full.len(), 3, "{decree}");
         full.iter().for_each(|node| turns[usize::from(node.0)] += 1);
@@ -299,4 +299,48 @@ fn a_repaired_learner_signs_the_checkpoints_that_it_never_signed() {
         });
     }
     assert_eq!(node.recorder.notes, [4, 8]);
+}
+
+#[test]
+fn two_learners_reply_to_a_crowd_on_a_lan_while_they_keep_up() {
+    let repliers = |clients: u8, is_near: bool, decree: u64| {
+        let mut replies = Replies::default();
+        replies.begin(usize::MAX);
+        for client in 0..clients {
+            let reply = Reply {
+                session: SESSION,
+                seq: Seq(1),
+                decree: Decree(decree),
+                outcome: Outcome::Executed(b"done"),
+            };
+            replies.push(ClientId([client; 16]), &reply);
+        }
+        replies.seal(&six(Admission::Mac).scope());
+        let has_replied = |me: &u8| {
+            let mut node: TestNode<bool> =
+                TestNode::one_of_six(*me, Admission::Mac, |sent, effect| {
+                    *sent |= matches!(effect, Effect::Send(To::Client(_), _));
+                });
+            let ordering = &mut node.replica.protocols.ordering;
+            ordering.is_near = is_near;
+            ordering.execution.executed = Decree(decree - 1);
+            let (decree, results) = (Decree(decree), Digest::ZERO);
+            node.step(Input::Executed {
+                decree,
+                replies: &replies,
+                results,
+                imaged: false,
+            });
+            node.take_notes().0
+        };
+        (0..4).filter(has_replied).count()
+    };
+    assert_eq!(repliers(8, true, 1), 2);
+    assert_eq!(repliers(7, true, 1), 4);
+    assert_eq!(repliers(8, false, 1), 4);
+    assert_eq!(
+        repliers(8, true, 3),
+        4,
+        "nobody has seen a vote of the others"
+    );
 }

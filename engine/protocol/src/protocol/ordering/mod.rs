@@ -18,6 +18,7 @@ pub mod checkpoint;
 mod checkpointing;
 mod clocks;
 mod execution_pace;
+mod few_replies;
 #[cfg(test)]
 mod grant_tests;
 mod grants;
@@ -128,6 +129,7 @@ pub(crate) struct Ordering {
     tentative: tentative::TentativeProgress,
     vote_chain: vote_chain::VoteChain,
     pub routes: reply_routes::ReplyRoutes,
+    retrying: few_replies::Retrying,
     /// Whether pings have shown that the other nodes are on a LAN.
     pub is_near: bool,
     /// The nodes to which a message costs more than its delay. Empty unless they make a quorum.
@@ -180,6 +182,7 @@ impl Ordering {
             execution: Execution::new(base),
             tentative: tentative::TentativeProgress::default(),
             vote_chain: vote_chain::VoteChain::new(configuration),
+            retrying: few_replies::Retrying::default(),
             routes: reply_routes::ReplyRoutes::default(),
             is_near: false,
             adjacent: NodeSet::EMPTY,

@@ -4,9 +4,10 @@
 use std::path::Path;
 
 use super::disk::damage;
-use super::scene::{Learner, SECOND, SMALL, Scene};
+use super::scene::{LARGE, Learner, SECOND, SMALL, Scene};
 use crate::disk::aside::former_name;
 use crate::disk::file_system::{self, Access};
+use crate::node::order::part_writer::paths;
 
 fn truncate(path: &Path) {
     let file = file_system::open(path, Access::Write).unwrap();
@@ -100,4 +101,24 @@ fn the_notes_of_a_state_on_disk_do_not_wait_for_the_start() {
     scene.execute(&learner, 1..6);
     scene.wait(2 * SECOND);
     assert_eq!(scene.missing_at(&learner), [0; 0]);
+}
+
+/// Lanes check proposals side by side, so the vote for decree 4 may come before that for decree 3.
+#[test]
+fn a_vote_out_of_order_does_not_make_the_keeper_copy_the_next_segment() {
+    let scene = Scene::new(10, LARGE);
+    let learner = scene.starting(0);
+    scene.add_journal_with_votes(&learner, &[&[1, 2, 4], &[3, 5, 6, 7, 8, 9, 10]]);
+    learner.upkeep.order.on_started();
+    scene.execute(&learner, 1..11);
+    scene.wait(2 * SECOND);
+    assert_eq!(scene.missing_at(&learner), [0; 0]);
+    let links = |first| {
+        let [_, bodies] = paths(&learner.upkeep.shelf.folder, first);
+        Some((first, file_system::metadata(&bodies).ok()?.links))
+    };
+    assert_eq!(
+        Vec::from_iter((1..11).filter_map(links)),
+        [(1, 2), (3, 1), (5, 2)]
+    );
 }

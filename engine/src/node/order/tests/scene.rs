@@ -39,7 +39,7 @@ use crate::node::setup::config::NodeConfig;
 use crate::node::setup::tunables::NodeOptions;
 use crate::platform::{Entered, enter};
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, Seq, SessionId, Timestamp};
+use crate::types::{Decree, Digest, Regency, Seq, SessionId, Timestamp};
 
 /// The time of one turn, and so of a round trip.
 pub(super) const TURN: Duration = Duration::from_millis(10);
@@ -177,11 +177,32 @@ impl Scene {
 
     /// Gives the learner a durable journal with all decrees.
     pub fn add_journal(&self, learner: &Learner) {
+        self.add_journal_with_votes(learner, &[]);
+    }
+
+    /// The same. The journal begins with segments that have the votes for these decrees.
+    pub fn add_journal_with_votes(&self, learner: &Learner, segments: &[&[u64]]) {
         let folder = &learner.upkeep.scrub.folder;
         let node = learner.upkeep.order.me;
         create_journal(folder, &self.configuration, node, &self.options, true).unwrap();
         let open = || Durable::open(folder, &self.configuration, node, &self.options).unwrap();
-        let (mut appender, _) = open().journal.into_appender();
+        let (mut appender, mut spare) = open().journal.into_appender();
+        for votes in segments {
+            for &decree in *votes {
+                let record = Record::Vote {
+                    regency: Regency(0),
+                    decree: Decree(decree),
+                    seal: None,
+                    batch: self.decree(decree).batch.clone(),
+                };
+                assert!(appender.append(&record).is_ok());
+            }
+            appender.sync().unwrap();
+            let next = spare
+                .take()
+                .unwrap_or_else(|| appender.make_next().unwrap());
+            appender.begin_segment(next);
+        }
         for one in &self.order {
             let record = Record::Learned {
                 decree: Decree(one.note.decree),

@@ -163,3 +163,30 @@ fn a_node_votes_and_refuses_proposals_alike() {
         node.expect(leader, &lie, false, "WrongBody");
     }
 }
+
+#[test]
+fn a_loop_checks_the_bundles_of_a_turn_together() {
+    let leader = Twins::new(0);
+    let (mut precheck, horizon) = (
+        collecting(leader.precheck),
+        leader.checked.replica.horizon(),
+    );
+    let from = Party::Client(client().public().client_id());
+    let bundles = [None, Some(1), None].map(|spoilt| some_bundle(1, true, spoilt));
+    let mut turn = bundles.map(|it| {
+        precheck
+            .check(horizon, from, &submit(it.bytes(), false))
+            .unwrap()
+    });
+    let checked = || leader.checked.replica.report().checked.bundles;
+    assert_eq!(checked(), 0);
+    for _ in 0..2 {
+        check_together(&precheck, horizon, &mut turn);
+        assert_eq!(checked(), 3);
+    }
+    let results = turn.map(|it| match it.open() {
+        Content::Submit { authentic, .. } => authentic.unwrap(),
+        Content::Propose { .. } => unreachable!(),
+    });
+    assert_eq!(results, [Ok(()), Err(Refusal::Unauthentic), Ok(())]);
+}

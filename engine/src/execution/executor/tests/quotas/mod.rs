@@ -5,13 +5,18 @@ pub(super) mod scene;
 
 use self::scene::{Learner, OPERATION, OTHER, WRITER, lapsed};
 use super::*;
+use crate::clients::ClientEntry;
+use crate::configuration::testing::identity;
 use crate::execution::append_batch::encode_call;
 use crate::execution::producers::wire::{
     Form, Generation, NamedAppend, Place, ProducerAnswer, ProducerRequest, Refusal,
 };
 use crate::execution::retention::setting::Retention;
 use crate::execution::retention::wire::RetentionRequest;
+use crate::message::admin::Change;
 use crate::message::part::{Append, AppendFate, AppendReply, Part};
+use crate::protocol::vote::Vote;
+use crate::types::Regency;
 
 const KEY: Option<[u8; 16]> = Some([7; 16]);
 
@@ -309,6 +314,79 @@ fn a_tentative_chain_ends_before_the_quota_could_refuse_a_call() {
             assert_eq!(eager.order(bundle), plain.order(bundle));
         }
         assert_eq!(eager.usage().appended_bytes, 100 * tentative as u64);
+        assert_eq!(eager.image_bytes(), plain.image_bytes());
+    }
+}
+
+#[test]
+fn a_commit_ends_no_tentative_chain_although_its_client_may_not_append() {
+    let commit = RetentionRequest::Commit {
+        name: "replica".to_owned(),
+        place: Place {
+            decree: 1,
+            index: 0,
+        },
+        digest: None,
+    };
+    for is_read_only in [false, true] {
+        let mut learners = [Learner::new(), Learner::new()];
+        let [_, decrees] = learners.each_mut().map(|learner| {
+            learner.executor.keep_stream(1 << 20);
+            learner.set_quota(Some(100));
+            learner.append(WRITER, None).unwrap();
+            if is_read_only {
+                let entry = ClientEntry {
+                    read_only: true,
+                    ..ClientEntry::new(identity(WRITER).public())
+                };
+                learner.change_as_of_old(Change::SetClient(Box::new(entry)));
+            }
+            let (mut consumer, mut producer) = (learner.open(WRITER), learner.open(OTHER));
+            let commits = [(); 3]
+                .map(|()| learner.bundle(&mut consumer, RequestKind::Admin, &commit.to_bytes()));
+            let appends =
+                unnamed_calls().map(|(kind, bytes)| learner.bundle(&mut producer, kind, &bytes));
+            let ([a, b, c], [one, two, three, four, _]) = (commits, appends);
+            [vec![one, a, two], vec![b], vec![c, three, four]]
+        });
+        let [eager, plain] = &mut learners;
+        let first = eager.executor.executed().0 + 1;
+        let batches = decrees.map(|bundles| eager.batch(&bundles));
+        let mut early = Vec::new();
+        for (batch, decree) in batches.iter().zip(first..) {
+            let replies = tentative::ask(&mut eager.executor, decree, batch).unwrap();
+            let vote = Vote::new(Regency(0), Decree(decree), batch.value());
+            eager.executor.stream().on_tentative_answer(vote);
+            let note = eager
+                .executor
+                .stream()
+                .lock()
+                .tentative
+                .get(decree)
+                .unwrap()
+                .0
+                .note
+                .clone();
+            early.push((replies, note));
+        }
+        assert_eq!(Vec::from_iter(early.iter().map(|it| it.0.len())), [2, 0, 2]);
+        for ((batch, decree), (replies, note)) in batches.iter().zip(first..).zip(early) {
+            let expected = plain.executor.execute(Decree(decree), batch);
+            let found = eager.executor.execute(Decree(decree), batch);
+            assert_eq!(
+                (found.replies, found.results),
+                (expected.replies, expected.results)
+            );
+            assert!(
+                replies
+                    .iter()
+                    .all(|one| lines(expected.replies).contains(one))
+            );
+            assert_eq!(
+                plain.executor.stream().lock().get(decree).unwrap().0.note,
+                note
+            );
+        }
         assert_eq!(eager.image_bytes(), plain.image_bytes());
     }
 }
