@@ -31,6 +31,8 @@ class Shape:
     seconds: int = 8
     payload: str = "zeros"
     compresses: bool = False
+    # They read beside the consumer that is measured, and commit ten times a second.
+    committing_consumers: int = 0
 
     def flags(self) -> str:
         """Those of `twostep bench` that determine the operations."""
@@ -52,6 +54,7 @@ def properties(node: int, ports: list[int], folder: Path) -> str:
         "controller.quorum.voters": ",".join(f"{voter}@127.0.0.1:{port + 1}" for voter, port in enumerate(ports)),
         "log.dirs": folder / f"broker-{node}",
         "auto.create.topics.enable": "false",
+        "offsets.topic.num.partitions": 1,
         "log.segment.delete.delay.ms": 500,
         "log.initial.task.delay.ms": 500,
         "replica.fetch.max.bytes": 4 << 20,
@@ -76,7 +79,7 @@ class Brokers:
             subprocess.run(["twostep", "bench", *shape.flags().split(), "--save-payload", payload], check=True, timeout=60)
         os.sync()
         words = "flush" if flushes else "cache", shape.producers, shape.in_flight, shape.op_bytes, shape.rate, shape.seconds
-        print(*words, "lz4" if shape.compresses else "none", payload, file=self.load.stdin, flush=True)
+        print(*words, "lz4" if shape.compresses else "none", shape.committing_consumers, payload, file=self.load.stdin, flush=True)
         report = self.load.stdout.readline()
         assert report, "the load on Kafka has ended"
         eventually("the brokers have deleted the topic", lambda: not any(self.folder.glob("broker-*/load-*")))

@@ -1,6 +1,8 @@
 """Appends up to a consumer, in twostep and in Kafka."""
 
 import functools
+import json
+import os
 import statistics
 import sys
 from contextlib import ExitStack
@@ -8,6 +10,7 @@ from dataclasses import replace
 
 import loads
 from brokers import Brokers, Shape, running
+from support import Cluster, eventually
 from tables import Rows, number
 
 MANY_CLIENTS = "100 clients, one each"
@@ -19,6 +22,9 @@ SHAPES = {
     "8,192 of JSON, with LZ4": Shape(8192, payload="json", compresses=True),
     "8,192 of 64 bytes": Shape(8192, op_bytes=64),
     "20,000 a second": Shape(8192, rate=20_000, seconds=60),
+    "20 producers, together 10,000 a second": Shape(409, producers=20, rate=500),
+    "100 producers, together 10,000 a second": Shape(81, producers=100, rate=100),
+    "4 producers with 8,192 in flight, and 4 committing consumers": Shape(2048, producers=4, committing_consumers=4),
     MANY_CLIENTS: Shape(1, producers=100),
 }
 # Kafka is warm once no rate has beaten its best by this factor, for so many rounds in a row.
@@ -40,7 +46,24 @@ def warm(brokers: Brokers) -> None:
     sys.exit(f"Kafka still gets faster after {WARMING_ROUNDS_MAX} rounds; measure on a quieter machine")
 
 
+def beside_consumers(shape: Shape) -> dict[str, float]:
+    os.sync()
+    with Cluster(f"--order --clients {shape.producers + shape.committing_consumers}") as cluster:
+        cluster.start_nodes()
+        names = [f"consumer-{number}" for number in range(shape.committing_consumers)]
+        for client, name in enumerate(names, shape.producers):
+            cluster.start(name, f"committing_consumer ../client-{client} {name} 10")
+        eventually("the consumers follow", lambda: all("ready" in cluster.log(name) for name in names))
+        load = f"{shape.flags()} --pipeline {shape.in_flight} --for {shape.seconds}s"
+        report = json.loads(cluster.run(f"twostep bench --cluster client-0 --json {load}").splitlines()[-1])
+        assert report["busy"] == 0, report
+        assert all(cluster.processes[name].poll() is None and "committed" in cluster.log(name) for name in names)
+        return report["follower"]
+
+
 def ours(shape: Shape, flags: str = "") -> dict[str, float]:
+    if shape.committing_consumers:
+        return beside_consumers(shape)
     rate = f"--rate {shape.rate * shape.producers}" if shape.rate else ""
     compression = "--compression" if shape.compresses else ""
     report = loads.report(f"bench {shape.flags()} --pipeline {shape.in_flight} {compression} {rate} --for {shape.seconds}s {flags}")

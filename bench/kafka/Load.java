@@ -8,10 +8,12 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Semaphore;
@@ -36,17 +38,19 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 public final class Load {
     private static final long SECOND_NS = 1_000_000_000L;
     private static final long PATIENCE_S = 60;
+    private static final int COMMIT_EVERY_MS = 100;
 
     /**
      * With a rate of 0, an answer starts the next record. Rate and `inFlight` hold for each producer. `payload` is a file of
      * `twostep bench --save-payload`.
      */
     private record Shape(boolean flushes, int producers, int inFlight, int bytes, int rate, int seconds, String compression,
-            Path payload) {
+            int committingConsumers, Path payload) {
         static Shape parse(String line) {
-            String[] words = line.split(" ", 8);
+            String[] words = line.split(" ", 9);
             return new Shape(words[0].equals("flush"), Integer.parseInt(words[1]), Integer.parseInt(words[2]),
-                    Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6], Path.of(words[7]));
+                    Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6],
+                    Integer.parseInt(words[7]), Path.of(words[8]));
         }
     }
 
@@ -55,6 +59,7 @@ public final class Load {
     private final Shape shape;
     private final byte[] pool;
     private final AtomicReference<Exception> failure = new AtomicReference<>();
+    private volatile boolean isOver;
 
     private Load(String brokers, String topic, Shape shape) throws IOException {
         this.brokers = brokers;
@@ -103,21 +108,25 @@ public final class Load {
         return new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
     }
 
-    private KafkaConsumer<byte[], byte[]> newConsumer() {
-        Map<String, Object> config = Map.of(
+    /** With a group, it commits its offset. */
+    private KafkaConsumer<byte[], byte[]> newConsumer(String group) {
+        Map<String, Object> config = new HashMap<>(Map.of(
                 "bootstrap.servers", brokers,
                 "enable.metrics.push", false,
                 "auto.offset.reset", "earliest",
                 "max.poll.records", 10_000,
                 "max.partition.fetch.bytes", 4 << 20,
-                "receive.buffer.bytes", -1);
+                "receive.buffer.bytes", -1));
+        if (group != null) {
+            config.putAll(Map.of("group.id", group, "enable.auto.commit", true, "auto.commit.interval.ms", COMMIT_EVERY_MS));
+        }
         return new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
     private String run() throws Exception {
         List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
         ExecutorService threads = Executors.newCachedThreadPool();
-        try (var consumer = newConsumer()) {
+        try (var consumer = newConsumer(null)) {
             // A first record of each producer opens all connections before the clock starts.
             while (producers.size() < shape.producers) {
                 var producer = newProducer();
@@ -126,6 +135,12 @@ public final class Load {
             }
             consumer.assign(List.of(new TopicPartition(topic, 0)));
             consume(consumer, CompletableFuture.completedFuture((long) shape.producers), System.nanoTime());
+            var ready = new CountDownLatch(shape.committingConsumers);
+            for (int number = 0; number < shape.committingConsumers; number++) {
+                String group = topic + "-" + number;
+                threads.execute(() -> readAndCommit(group, ready));
+            }
+            check(ready.await(PATIENCE_S, TimeUnit.SECONDS), "a consumer cannot commit");
 
             long began = System.nanoTime();
             CompletableFuture<Long> sent = CompletableFuture.completedFuture(0L);
@@ -134,8 +149,27 @@ public final class Load {
             }
             return consume(consumer, sent, began);
         } finally {
+            isOver = true;
             threads.shutdownNow();
+            check(threads.awaitTermination(PATIENCE_S, TimeUnit.SECONDS), "a thread of the load goes on");
             producers.forEach(producer -> producer.close(Duration.ofSeconds(1)));
+        }
+    }
+
+    private void readAndCommit(String group, CountDownLatch ready) {
+        try (var consumer = newConsumer(group)) {
+            consumer.assign(List.of(new TopicPartition(topic, 0)));
+            consumer.poll(Duration.ofMillis(COMMIT_EVERY_MS));
+            consumer.commitSync();
+            ready.countDown();
+            while (!isOver) {
+                consumer.poll(Duration.ofMillis(COMMIT_EVERY_MS));
+            }
+        } catch (RuntimeException error) {
+            // The end of the load interrupts this thread.
+            if (!isOver) {
+                failure.set(error);
+            }
         }
     }
 

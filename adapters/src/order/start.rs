@@ -11,7 +11,7 @@ use super::wish::Bound;
 
 pub(super) struct Start<'a> {
     pub place: Place,
-    /// A decree that f+1 learners have executed.
+    /// A decree that is known to be decided.
     pub reached: Decree,
     /// The follower that has sought the oldest decree. Any other start needs no memory.
     pub oldest: Option<Follower<'a>>,

@@ -44,6 +44,7 @@ mod held_question;
 pub mod host;
 mod hurry;
 mod inbox;
+mod late_replies;
 mod learners;
 mod long_wait;
 mod matching;

@@ -248,7 +248,7 @@ impl RecentDecrees {
         if !Arc::ptr_eq(&recent.clients, clients) {
             recent.clients = Arc::clone(clients);
         }
-        recent.tentative.on_executed(decree.0);
+        recent.tentative.on_executed(&note);
         recent.queue(&note, link);
         if recent.bytes_max > 0 {
             let batch = batch.clone();

@@ -8,6 +8,8 @@
 //! change    1
 //! ```
 //!
+//! If a body is too long for an answer, an asker with a stripe gets one zero in place of note and body.
+//!
 //! Each question gets a receipt at once. All answers have its id. The same id renews or ends it, and each
 //! answer other than bytes ends it, too.
 

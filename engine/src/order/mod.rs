@@ -12,7 +12,7 @@
 //! | `reader`, `digests`, `decrees` | digests from f+1 learners, and then their decrees |
 //! | `held`, `subscription` | questions that learners hold until something changes; where a client has one |
 //! | `tail`, `awaited_change` | each new decree as it is decided; the next change of some keys |
-//! | `note_tally`, `sources` | when a current follower believes a note; who sends it the bodies |
+//! | `note_tally`, `sources`, `unchecked_bodies` | when a current follower believes a note; who sends it the bodies; where they wait |
 //! | `summaries` | the same digests from one learner, if they lead to known results |
 //! | `snapshot_pieces` | the pieces of a certified snapshot, from any learners |
 //! | `replay` | executes what was read, and compares the results with certified checkpoints |
@@ -41,6 +41,7 @@ mod subscription;
 pub(crate) mod summaries;
 pub(crate) mod survey;
 pub(crate) mod tail;
+mod unchecked_bodies;
 
 use std::sync::Arc;
 

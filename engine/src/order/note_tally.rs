@@ -59,13 +59,15 @@ impl NoteTally {
         now: Time,
     ) {
         match vote {
-            _ if self.agreed.is_some() => return,
             None => self.decided.add(from, digest),
             Some(vote) if vote.epoch == thresholds.epoch => {
                 self.tentative.add(from, (vote, digest));
             }
             // Another epoch has other acceptors.
             Some(_) => return,
+        }
+        if self.agreed.is_some() {
+            return;
         }
         let after_decision = self
             .decided
@@ -74,6 +76,10 @@ impl NoteTally {
             .map(|(digest, _)| digest)
             .or_else(|| self.before_decision(thresholds));
         self.agreed = agreed.map(|digest| (digest, now));
+    }
+
+    pub fn has_tentative_of(&self, node: NodeId) -> bool {
+        self.tentative.of(NodeSet::one(node)).next().is_some()
     }
 
     /// Whether some learner calls the decree decided.

@@ -5,7 +5,8 @@
 //! | short | one learner | the slowest of several would delay each decree |
 //! | long | all learners but the leader, in turn by decree | otherwise the uplink of one learner would limit the cluster |
 //!
-//! A source that lies or is late gets no turn for a while. The leader is a source only if no other is left.
+//! A source that lies, is late or drops the question gets no turn for a while. So no liar can keep changing
+//! the turns. The leader is a source only if fewer than two other learners are left.
 
 use std::time::Duration;
 
@@ -75,6 +76,9 @@ impl Sources {
     ) -> bool {
         if sound.is_empty() {
             return false;
+        }
+        for node in self.chosen.minus(sound).iter() {
+            self.suspend(node, now);
         }
         let others = sound.minus(NodeSet::one(leader));
         let eligible = if others.len() > 1 { others } else { sound };

@@ -26,6 +26,7 @@ use super::note_tally::{NoteTally, Thresholds};
 use super::reader::Reader;
 use super::sources::Sources;
 use super::subscription::{Subscription, View};
+use super::unchecked_bodies::{Unchecked, UncheckedBodies};
 use crate::configuration::Limits;
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
@@ -65,9 +66,11 @@ pub struct Tail {
     /// The next decree that each learner will send.
     expected: BTreeMap<NodeId, u64>,
     sources: Sources,
-    /// Notes and bodies from their sources, unchecked. Empty if the source sent only the digest.
-    bodies: BTreeMap<u64, Body>,
-    body_bytes: usize,
+    bodies: UncheckedBodies,
+    /// The source that has sent a wrong body for the next decree.
+    liar: Option<NodeId>,
+    /// Whether the learners know stripes. Earlier ones omit a body that is too long, without a mark.
+    has_stripes: bool,
     /// The last decree that it has left to the reader.
     fetched: u64,
     has_receipt: bool,
@@ -94,8 +97,9 @@ impl Tail {
             digests: BTreeMap::new(),
             expected: BTreeMap::new(),
             sources: Sources::new(reader.turn),
-            bodies: BTreeMap::new(),
-            body_bytes: 0,
+            bodies: UncheckedBodies::default(),
+            liar: None,
+            has_stripes: false,
             fetched: 0,
             has_receipt: false,
             patience: PAUSE,
@@ -117,7 +121,7 @@ impl Tail {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.body_bytes
+        self.bodies.bytes()
     }
 
     /// How many decrees may be on their way.
@@ -155,17 +159,18 @@ impl Tail {
         let tally = self.digests.entry(decree).or_default();
         tally.add(node, vote, digest, thresholds, now);
         let body_at = bytes.len() - rest.len() + size_of::<NoteDigest>();
-        // A new source sends bodies only after its receipt. A body that came with a tentative answer does
-        // not come again.
-        let counts = body_at < bytes.len()
-            || !self.subscription.awaits(node) && !self.bodies.contains_key(&decree);
-        if self.sources.of(decree) == Some(node)
-            && counts
-            && self.body_bytes < 2 * self.window_bytes
-        {
-            let body = Body::from_vec(bytes).slice(body_at..);
-            self.body_bytes += body.len();
-            self.body_bytes -= self.bodies.insert(decree, body).map_or(0, |old| old.len());
+        // A new source sends bodies only after its receipt. A body that came with a tentative note does not come again.
+        let is_omitted =
+            !self.has_stripes && !self.subscription.awaits(node) && !tally.has_tentative_of(node);
+        let sources = self.sources.all();
+        if sources.contains(node) && (body_at < bytes.len() || is_omitted) {
+            let body = Unchecked {
+                bytes: Body::from_vec(bytes).slice(body_at..),
+                is_tentative: vote.is_some(),
+            };
+            // Bodies differ in length, so a source may have more than its part of the window.
+            let bytes_max = 2 * self.window_bytes / sources.len().min(2);
+            self.bodies.add(decree, node, body, bytes_max);
         }
     }
 
@@ -179,6 +184,7 @@ impl Tail {
         if self.subscription.enter((view, now), &mut ask) {
             (self.digests, self.expected) = Default::default();
             self.thresholds = Some(Thresholds::of(&view.0));
+            self.has_stripes = Rule::StripedBodies.holds_in(view.0.version());
         }
         self.window_bytes = WINDOW_BYTES.min(reader.fetcher.bounds.window_bytes / 2);
         self.advance(reader.next_decree());
@@ -206,9 +212,8 @@ impl Tail {
             while let Some(old) = self.digests.first_entry().filter(|one| *one.key() < next) {
                 old.remove();
             }
-            while let Some(old) = self.bodies.first_entry().filter(|one| *one.key() < next) {
-                self.body_bytes -= old.remove().len();
-            }
+            while self.bodies.pop_through(next - 1).is_some() {}
+            self.liar = None;
         }
     }
 
@@ -219,10 +224,19 @@ impl Tail {
     fn take(&mut self, limits: &Limits, now: Time) -> Vec<ExecutedDecree> {
         let (mut decrees, mut taken) = (Vec::new(), 0);
         while taken < PIECE_BYTES_MAX
-            && let Some(bytes) = self.bodies.get(&self.next)
             && let Some((digest, agreed_at)) = self.agreed(self.next)
-            && let Some(decree) = check(bytes, &digest, limits)
+            && let Some((
+                from,
+                Unchecked {
+                    bytes,
+                    is_tentative,
+                },
+            )) = self.bodies.pop_through(self.next)
         {
+            let Some(decree) = check(&bytes, &digest, limits) else {
+                self.liar = self.liar.or((!is_tentative).then_some(from));
+                continue;
+            };
             taken += bytes.len();
             self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
             self.sources.on_body(self.bytes_each);
@@ -254,12 +268,12 @@ impl Tail {
             if now >= until {
                 self.patience = RENEW_EVERY.min(patience * 2);
                 self.calm_since = now;
-            } else if !self.bodies.contains_key(&self.next) {
+            } else if self.liar.is_none() {
                 return Some(until);
             }
             let row = (self.next..).map_while(|decree| self.agreed(decree));
             let digests: VecDeque<_> = row.map(|(digest, ..)| digest).collect();
-            let source = self.sources.of(self.next);
+            let source = self.liar.take().or_else(|| self.sources.of(self.next));
             reader.fetch(digests, source);
             // If the reader fails, too, it asks all learners.
             self.digests.insert(self.next, NoteTally::default());
@@ -267,9 +281,6 @@ impl Tail {
             if let Some(source) = source {
                 self.sources.suspend(source, now);
                 self.subscription.begin_anew(source);
-                self.bodies
-                    .retain(|decree, _| self.sources.of(*decree) != Some(source));
-                self.body_bytes = self.bodies.values().map(|body| body.len()).sum();
             }
             return None;
         }
@@ -292,11 +303,10 @@ impl Tail {
         None
     }
 
-    fn choose_sources(&mut self, (configuration, leader): &View, now: Time) {
+    fn choose_sources(&mut self, (_, leader): &View, now: Time) {
         let sound = self.subscription.sound().collect();
-        let may_take_turns = Rule::StripedBodies.holds_in(configuration.version());
-        if self.sources.choose(sound, *leader, may_take_turns, now) {
-            self.bodies.retain(|_, body| !body.is_empty());
+        if self.sources.choose(sound, *leader, self.has_stripes, now) {
+            self.bodies.keep_those_of(self.sources.all());
             self.subscription.renew();
             for node in self.sources.all().iter() {
                 self.subscription.begin_anew(node);

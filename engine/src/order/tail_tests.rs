@@ -488,3 +488,53 @@ fn a_window_that_shrinks_is_renewed_before_it_ends() {
         follower.serve(&mut questions, decree);
     }
 }
+
+/// A follower that gets long bodies from three sources, and is at decree 5.
+fn with_three_sources() -> (Follower, BTreeMap<NodeId, Held>) {
+    let (mut follower, mut questions) = (Follower::current(), BTreeMap::new());
+    follower.tail.subscription.renew();
+    follower.step();
+    for decree in 1..5 {
+        follower.serve(&mut questions, decree);
+    }
+    assert_eq!(follower.tail.sources.all().len(), 3);
+    (follower, questions)
+}
+
+#[test]
+fn a_liar_that_drops_the_question_again_and_again_changes_the_turns_once() {
+    let (mut follower, _) = with_three_sources();
+    for _ in 0..10 {
+        follower.tail.on_answer(NodeId(3), None, follower.now);
+        follower.step();
+        follower.gets(NodeId(3), 5_u64.to_le_bytes().into());
+        follower.step();
+        assert!(follower.tail.sources.all().iter().eq([1, 2].map(NodeId)));
+    }
+}
+
+#[test]
+fn the_bodies_of_a_liar_leave_room_for_those_of_the_others() {
+    let (mut follower, mut questions) = with_three_sources();
+    let liar = follower.tail.sources.of(7).unwrap();
+    for decree in 500..600 {
+        follower.gets(liar, follower.long_message(decree));
+    }
+    assert!(follower.tail.held_bytes() < 2 * WINDOW_BYTES);
+    for decree in [5, 6] {
+        follower.serve(&mut questions, decree);
+    }
+}
+
+#[test]
+fn a_source_may_replace_a_tentative_body_that_was_not_decided() {
+    let mut follower = Follower::current();
+    follower.gets_tentative(follower.source, VOTE, 7);
+    for node in follower.others {
+        follower.gets_digest(node, 1);
+    }
+    assert_eq!(follower.step(), "wait");
+    follower.gets(follower.source, follower.message(1, 0));
+    assert_eq!(follower.step(), "[1]");
+    assert_eq!(follower.tail.sources.of(2), Some(follower.source));
+}

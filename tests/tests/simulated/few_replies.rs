@@ -11,7 +11,7 @@ use super::lan::{MS, SECOND, lan, pass};
 const CLIENTS: usize = 40;
 
 #[test]
-fn a_learner_that_votes_but_never_replies_costs_each_client_one_retry_at_most() {
+fn a_learner_that_votes_but_never_replies_costs_no_more_retries_than_there_are_clients() {
     let scenario = lan(FaultModel::Lean, CLIENTS, 1);
     let retry = scenario.clients.retry;
     let mut world = World::new(scenario, 1, &Honest, false);

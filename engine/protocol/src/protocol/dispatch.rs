@@ -47,11 +47,7 @@ impl SubProtocols {
                 Ok(())
             }
             (Party::Client(client), Message::Query { question, .. })
-                if self.ordering.routes.on_question(
-                    (client, turn.fx.asker()),
-                    question,
-                    turn.member.configuration.limits(),
-                ) =>
+                if self.ordering.on_claim(client, question, turn) =>
             {
                 Ok(())
             }

@@ -85,7 +85,7 @@ pub struct CongestionWindow {
     /// How long recent batches took on average.
     usual: Duration,
     /// The time of the quickest recent batches. It rises slowly.
-    quickest: Duration,
+    pub(super) quickest: Duration,
     /// The time of the last one.
     pub(crate) newest: Option<Duration>,
     /// The first of two measured round trips, until the second one is there.

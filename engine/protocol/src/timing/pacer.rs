@@ -218,6 +218,11 @@ impl Pacer {
         self.held_until = until;
     }
 
+    /// The time of the quickest recent answers. Zero before the first one.
+    pub fn quickest(&self) -> Duration {
+        self.window.quickest
+    }
+
     pub fn held_until(&self) -> Time {
         self.held_until
     }

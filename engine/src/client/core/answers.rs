@@ -185,8 +185,14 @@ impl ClientCore {
         fx: &mut dyn ClientEffects,
     ) {
         let Some(agreed) = self.matching.add(from, digest, full) else {
-            return;
+            return self.late_replies.on_lone(from, digest, now);
         };
+        if self
+            .late_replies
+            .on_agreed(digest, self.pacer.quickest(), now)
+        {
+            self.ask_for_all_replies(fx);
+        }
         self.each_entry(ReplyEntries::new(&agreed.content), |core, reply| {
             if let Some(at) = core.call_of(reply) {
                 if core.may_be_executed(at, reply, agreed.senders, digest) {

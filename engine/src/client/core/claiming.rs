@@ -1,7 +1,7 @@
 //! Tells the learners which sessions this process has, so that others with its identity get no replies to
 //! them. It does so for a new session, on a new link, and with a retry.
 
-use twostep_protocol::__private::{Rule, claims};
+use twostep_protocol::__private::{ALL_REPLIES, Rule, claims};
 
 use super::ClientCore;
 use crate::client::ClientEffects;
@@ -17,7 +17,22 @@ pub(super) struct DueClaims {
     pub nodes: NodeSet,
 }
 
+fn claim_of(question: &[u8]) -> Message<'_> {
+    Message::Query {
+        number: 0,
+        floor: Decree::NONE,
+        fresh: false,
+        question,
+    }
+}
+
 impl ClientCore {
+    pub(super) fn ask_for_all_replies(&self, fx: &mut dyn ClientEffects) {
+        if Rule::ClaimedSessions.holds_in(self.sender.configuration.version()) {
+            fx.send(self.linked(self.learners), &claim_of(ALL_REPLIES));
+        }
+    }
+
     pub(super) fn send_claims(&mut self, fx: &mut dyn ClientEffects) {
         if self.claims.sessions.is_empty() && self.claims.nodes.is_empty() {
             return;
@@ -31,13 +46,7 @@ impl ClientCore {
         let all = Vec::from_iter(all.take_while(|_| others != linked));
         for (to, sessions) in [(others, sessions), (linked.minus(others), all)] {
             for question in claims(&sessions, self.request_bytes_max).filter(|_| !to.is_empty()) {
-                let claim = Message::Query {
-                    number: 0,
-                    floor: Decree::NONE,
-                    fresh: false,
-                    question: &question,
-                };
-                fx.send(to, &claim);
+                fx.send(to, &claim_of(&question));
             }
         }
     }

@@ -53,6 +53,7 @@ use self::turns::Turns;
 use super::belief::Belief;
 use super::dates::Dates;
 use super::hurry::Hurry;
+use super::late_replies::LateReplies;
 use super::matching::Matching;
 use super::receipts::Receipts;
 use super::sender::{Sender, fits_with_annex};
@@ -162,6 +163,7 @@ pub struct ClientCore {
     /// Whether this leader has served a call that only it got.
     is_served: bool,
     matching: Matching,
+    late_replies: LateReplies,
     tentative: TentativeAnswers,
     /// Whether learners have answered tentatively, in any epoch.
     counts_votes: bool,
@@ -235,6 +237,7 @@ impl ClientCore {
             answered_at: None,
             measured: (0, Decree::NONE),
             is_served: false,
+            late_replies: LateReplies::default(),
             matching: Matching::new(
                 configuration.learners(),
                 quorums.reply,

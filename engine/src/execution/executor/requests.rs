@@ -223,8 +223,14 @@ impl<S: StateMachine> Executor<S> {
                 position.advance(&mut self.machine);
                 context.seq = request.seq;
                 self.caller = Some(client);
-                let kept = self.kept.as_mut();
-                let outcome = run(&mut self.machine, kept, &context, &request, &mut self.reply);
+                let earlier = self.kept.as_mut();
+                let outcome = run(
+                    &mut self.machine,
+                    earlier,
+                    &context,
+                    &request,
+                    &mut self.reply,
+                );
                 self.caller.take();
                 let kept = match outcome {
                     Outcome::Executed(reply) if self.budget.take(client, reply.len()) => {

@@ -13,6 +13,7 @@ pub(crate) trait ClientLinks<L> {
     /// Sends `head` and `rest` as one message. Returns false if the link is full or gone.
     fn send_answer(&mut self, link: L, head: &[u8], rest: &Body) -> bool;
     /// The same if the client checks `rest` against a digest, so that the link's MAC need not cover it.
+    /// No digest covers the authenticators in a body, and no follower reads them.
     fn send_verifiable(&mut self, link: L, head: &[u8], rest: &Body) -> bool {
         self.send_answer(link, head, rest)
     }

@@ -31,6 +31,8 @@ const TURN_BYTES_MAX: usize = 1 << 20;
 const MESSAGE_BYTES: usize = 4 << 10;
 /// The server handles decrees with more assembled bytes, because hashing them would stall the loop.
 const ASSEMBLED_BYTES_MAX: usize = 64 << 10;
+/// The most bytes of a vote, a digest, and a note without its lists.
+const HEADS_BYTES_MAX: usize = 256;
 
 /// Identifies a held question. The order of the fields is the order in which a turn serves them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -302,10 +304,11 @@ fn send_decree<L: Copy>(
     decree: u64,
     feed: &mut Feed,
 ) -> Option<usize> {
-    let has_body = decree >= feed.ahead && feed.bodies.is_some_and(|it| it.has(decree));
+    let recent = recent.lock();
+    let is_new = decree >= feed.ahead || decree <= recent.tentative.last_replaced();
+    let has_body = is_new && feed.bodies.is_some_and(|it| it.has(decree));
     feed.next = decree + 1;
     feed.ahead = feed.ahead.max(feed.next);
-    let recent = recent.lock();
     // The server decides who may still read an expired decree.
     let one = recent.get(decree).filter(|_| decree > recent.expired);
     let one = one.map(|(one, _)| one);
@@ -319,6 +322,7 @@ fn send_decree<L: Copy>(
     let executed = recent.executed;
     drop(recent);
     let (content, body) = match &one {
+        Ok(one) if has_body && is_too_long(one) => encode_omitted(one, feed.decompresses),
         Ok(one) => encode(one, None, has_body),
         Err(refusal) => (refusal.clone(), Body::empty()),
     };
@@ -337,7 +341,8 @@ fn send_tentative<L: Copy>(
 ) -> Option<usize> {
     let recent = recent.lock();
     let found = recent.tentative.get(decree);
-    let found = found.filter(|_| !recent.clients.is_order_withheld(asker.client));
+    let found = found
+        .filter(|(one, _)| !is_too_long(one) && !recent.clients.is_order_withheld(asker.client));
     let found = found.map(|(one, vote)| (one.clone(), vote));
     let executed = recent.executed;
     drop(recent);
@@ -360,14 +365,34 @@ fn send_tentative<L: Copy>(
     send(net, asker, Answer { executed, content }, &body).then_some(body.len())
 }
 
-/// Encodes a decree. Omits a body that does not fit in one answer.
+/// Whether a decree may not fit in one answer.
+fn is_too_long(one: &ExecutedDecree) -> bool {
+    let note = size_of_val(&one.note.skipped[..]) * 2
+        + one.note.assembled_bytes()
+        + one.note.assembled.len() * 16;
+    HEADS_BYTES_MAX + note + one.batch.body().len() > PIECE_BYTES_MAX
+}
+
+/// Encodes the digest of a decree whose body the follower must fetch. Followers of earlier releases get no mark.
+fn encode_omitted(one: &ExecutedDecree, has_mark: bool) -> (Content, Body) {
+    let (content, none) = encode(one, None, false);
+    (
+        content,
+        if has_mark {
+            Body::from_static(&[0])
+        } else {
+            none
+        },
+    )
+}
+
 fn encode(one: &ExecutedDecree, vote: Option<ChainVote>, has_body: bool) -> (Content, Body) {
     let note = one.note.to_bytes();
     let body = one.batch.body();
     let decree = one.note.decree;
     let mut head = Head { decree, vote }.to_bytes();
     head.extend(digest_of_note(&note));
-    if !has_body || head.len() + note.len() + body.len() > PIECE_BYTES_MAX {
+    if !has_body {
         return (Content::Bytes(head), Body::empty());
     }
     head.extend(note);

@@ -4,7 +4,9 @@
 //! learners reply to such a decree, in turn. Each other learner still replies if
 //!
 //! - it has no recent vote of one of them, which may be down or slow;
-//! - it has lately answered a retry of that client. So a silent learner costs a client one retry.
+//! - it has lately answered a retry of that client. So a silent learner costs a client one retry;
+//! - that client has lately asked for all replies, because the second one was often late;
+//! - the replies are long, so that the session table may not keep them until a retry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +17,8 @@ use crate::types::{ClientId, Decree, NodeId, NodeSet, Time};
 
 /// With fewer clients in a decree, all learners reply.
 pub(super) const CLIENTS_MIN: usize = 8;
+/// All learners send a client replies that are longer than this together.
+pub(super) const SHORT_BYTES_MAX: usize = 512;
 /// A learner keeps up if it has voted for one of this many decrees before the present one.
 const BEHIND_MAX: u64 = 2;
 /// How long a client gets all replies after a retry.
@@ -29,7 +33,7 @@ pub(super) struct Retrying {
 }
 
 impl Retrying {
-    /// The learner has found the reply to a retry of this client.
+    /// The learner has found the reply to a retry of this client, or the client has asked.
     pub fn add(&mut self, client: ClientId, now: Time) {
         if self.until.len() == RETRYING_MAX {
             self.until.retain(|_, until| now < *until);

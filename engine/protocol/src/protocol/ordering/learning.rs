@@ -12,11 +12,14 @@ use crate::message::{
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::checkpoint::Agreement;
 use crate::protocol::ordering::execution_pace::ExecutionPace;
-use crate::protocol::ordering::few_replies::{CLIENTS_MIN, has_turn, others_reply};
+use crate::protocol::ordering::few_replies::{
+    CLIENTS_MIN, SHORT_BYTES_MAX, has_turn, others_reply,
+};
 use crate::protocol::ordering::learner::{Learner, chain};
+use crate::protocol::ordering::reply_routes::ALL_REPLIES;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Vote;
-use crate::types::{Decree, Digest, NodeId};
+use crate::types::{ClientId, Decree, Digest, NodeId};
 
 #[derive(Debug)]
 pub(crate) struct Execution {
@@ -356,7 +359,10 @@ impl Ordering {
             && replies.groups().nth(CLIENTS_MIN - 1).is_some()
             && others_reply(member, &self.witness, decree);
         for (client, entries, digest) in replies.sealed() {
-            if is_spare && !self.retrying.has(client, turn.now) {
+            if is_spare
+                && entries.bytes().len() <= SHORT_BYTES_MAX
+                && !self.retrying.has(client, turn.now)
+            {
                 continue;
             }
             let message = if in_full || entries.bytes().len() <= digest.0.len() {
@@ -366,6 +372,16 @@ impl Ordering {
             };
             self.routes.send((client, entries), &message, turn);
         }
+    }
+
+    /// Takes a client's claim of its sessions, or its wish for all replies. Returns false for any other question.
+    pub fn on_claim(&mut self, client: ClientId, question: &[u8], turn: &Turn<'_>) -> bool {
+        if question == ALL_REPLIES {
+            self.retrying.add(client, turn.now);
+        }
+        let limits = turn.member.configuration.limits();
+        self.routes
+            .on_question((client, turn.fx.asker()), question, limits)
     }
 
     /// Answers a client's retry with what the session table holds of it.

@@ -17,6 +17,8 @@ use crate::types::{ClientId, Decree, SessionId};
 
 /// A question that begins with these bytes is a claim. Each session follows as `decree u64 | index u32`.
 const MARK: &[u8; 16] = b"\0twostep/claims\0";
+/// A claim without sessions asks for the replies of all learners (`few_replies.rs`).
+pub const ALL_REPLIES: &[u8] = MARK;
 const SESSION_BYTES: usize = 12;
 /// One message for more processes than this goes to all of them.
 const OWNERS_MAX: usize = 8;

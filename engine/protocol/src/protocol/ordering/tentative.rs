@@ -10,8 +10,8 @@
 //! |---|---|
 //! | this node's vote (r, d, v) is durable, and it has executed each decree below d: the decided value, or its own vote of regency r | the host executes d on state that can be undone |
 //! | the host has the replies | send `Tentative(r, d, chain, replies)` to the clients of the batch. `chain` names v and the values before it (`vote_chain.rs`) |
-//! | the vote of an acceptor that is not a learner is durable, and so are its votes of regency r before it | send `Tentative(r, d, chain)` without replies |
 //! | the same | the host sends followers (r, d, chain) with the note of d |
+//! | the vote of an acceptor that is not a learner is durable, and so are its votes of regency r before it | send `Tentative(r, d, chain)` without replies |
 //! | a client has n − f equal (r, d, chain), and f+1 equal replies with them | its calls in d end with these replies |
 //!
 //! *Why the client may believe it.* Take any decree of the chain. Either a correct sender knows that
