@@ -228,7 +228,12 @@ pub trait ClientEffects {
     fn send(&mut self, to: NodeSet, message: &Message<'_>);
     /// The same for a `Submit` whose bundle has a buffer that links can share.
     #[doc(hidden)]
-    fn __send_shared(&mut self, to: NodeSet, message: &Message<'_>, _bundle: &twostep_net::Body) {
+    fn __send_shared(
+        &mut self,
+        to: NodeSet,
+        message: &Message<'_>,
+        _bundle: &twostep_net::pool::Body,
+    ) {
         self.send(to, message);
     }
     /// A session has opened, or failed to open. After a failure its handle is void.

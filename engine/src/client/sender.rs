@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use twostep_crypto::{Identity, Scope, Signature};
-use twostep_net::Body;
 use twostep_net::pool::__private::{lend, reclaim};
+use twostep_net::pool::Body;
 use twostep_protocol::__private::{name_client, swap_buffer};
 
 use super::ClientEffects;

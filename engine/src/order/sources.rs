@@ -23,6 +23,8 @@ pub(super) struct Sources {
     /// Followers with different turns choose different single sources.
     turn: usize,
     chosen: NodeSet,
+    /// The mean length of recent bodies.
+    bytes_each: usize,
     take_turns: bool,
     suspended: NodeSet,
     suspended_until: Time,
@@ -54,10 +56,15 @@ impl Sources {
         })
     }
 
-    /// The follower has taken a decree, and recent bodies have this mean length.
-    pub fn on_body(&mut self, bytes_each: usize) {
-        self.take_turns =
-            bytes_each >= LONG_BYTES || self.take_turns && bytes_each >= LONG_BYTES / 4;
+    /// The follower has taken a body of this length.
+    pub fn on_body(&mut self, bytes: usize) {
+        self.bytes_each = (self.bytes_each * 7 + bytes) / 8;
+        let least = if self.take_turns {
+            LONG_BYTES / 4
+        } else {
+            LONG_BYTES
+        };
+        self.take_turns = self.bytes_each >= least;
     }
 
     /// The body from this source was wrong or late.

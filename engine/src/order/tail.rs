@@ -239,7 +239,7 @@ impl Tail {
             };
             taken += bytes.len();
             self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
-            self.sources.on_body(self.bytes_each);
+            self.sources.on_body(bytes.len());
             if now.since(agreed_at) >= self.patience / 4 {
                 self.calm_since = now;
             } else if now.since(self.calm_since) >= CALM {

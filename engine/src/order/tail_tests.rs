@@ -420,6 +420,8 @@ fn a_voter_cannot_choose_the_note() {
     for node in follower.others {
         follower.gets_tentative(node, VOTE, 0);
     }
+    assert_eq!(follower.step(), "wait");
+    follower.now = follower.now + ONE_WAY * 4;
     assert_eq!(follower.step(), "Read", "it fetches the body of the others");
     assert!(follower.reader.is_fetching());
 }

@@ -59,8 +59,6 @@ impl<L: Learners> Probe for Times<'_, L> {
     }
 
     fn ask(&self, node: NodeId, decree: u64) -> impl Future<Output = Option<Answer>> {
-        // No digest checks this answer, so it must be short enough for the link's MAC to cover it.
-        const { assert!(LENGTH_BYTES + Note::TIME_WITHIN_BYTES < twostep_net::packet::GAP_BYTES_MIN) };
         let question = Question {
             count: 1,
             bytes_max: LENGTH_BYTES + Note::TIME_WITHIN_BYTES,

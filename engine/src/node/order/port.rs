@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use twostep_net::packet::GAP_BYTES_MIN;
 use twostep_net::{Body, LinkId, WakeUp, queue};
 
 use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
@@ -12,6 +13,7 @@ use super::held::{HeldQuestions, QuestionKey};
 use super::history_share::{LinkCharges, history_bytes};
 use super::job::Job;
 use super::shared::KeptOrder;
+use crate::execution::notes::Note;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
 use crate::order::links::Asked;
@@ -23,6 +25,8 @@ use crate::types::{ClientId, Party, Time};
 /// The maximum number of questions in flight, in total and per client.
 const OPEN_MAX: usize = 128;
 const CLIENT_OPEN_MAX: usize = 32;
+// A search by time reads the beginning of a note, which no digest checks. The link's MAC must cover it.
+const _: () = assert!(size_of::<u32>() + Note::TIME_WITHIN_BYTES < GAP_BYTES_MIN);
 
 /// `L` names a link.
 pub(crate) struct OrderPort<L = LinkId> {

@@ -14,6 +14,7 @@ use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Time};
 
 use super::World;
 use super::held::Holder;
+use super::mirror::STREAM_BYTES;
 use crate::random::Random;
 
 /// How many of 1000 worlds with tentative execution have one.
@@ -54,6 +55,9 @@ impl World<'_> {
     /// From now on a follower takes each decree as early as it can.
     #[doc(hidden)]
     pub fn add_current_follower(&mut self, seed: u64) {
+        for stream in self.nodes.0.iter().filter_map(|node| node.stream.as_ref()) {
+            stream.lock().keep_bytes(STREAM_BYTES);
+        }
         let mut random = Random::fork(seed, "current follower's links");
         let reader = Reader::new(self.decrees().0 + 1, random.count(0, 9));
         self.current_follower = Some(CurrentFollower {

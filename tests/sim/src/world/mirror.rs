@@ -29,7 +29,7 @@ use crate::file_system::SimFileSystem;
 use crate::random::Random;
 
 /// What each learner keeps for the mirror. Bytes.
-const STREAM_BYTES: usize = 16 << 20;
+pub(super) const STREAM_BYTES: usize = 16 << 20;
 /// How many of 1000 mirrors start with the cluster. The others start late.
 const PER_MILLE: u64 = 200;
 /// The same where answers take time.
@@ -252,7 +252,8 @@ impl World<'_> {
 
     /// What each node keeps of the order in memory, unless the seed draws that.
     pub(super) fn stream_bytes(&self) -> usize {
-        self.mirror.as_ref().map_or(0, |_| STREAM_BYTES)
+        let is_followed = self.mirror.is_some() || self.current_follower.is_some();
+        if is_followed { STREAM_BYTES } else { 0 }
     }
 
     pub(super) fn ask_about_order(&self, node: NodeId, question: Question) -> Option<Answer> {

@@ -319,7 +319,10 @@ fn two_learners_reply_to_a_crowd_on_a_lan_while_they_keep_up() {
         let has_replied = |me: &u8| {
             let mut node: TestNode<bool> =
                 TestNode::one_of_six(*me, Admission::Mac, |sent, effect| {
-                    *sent |= matches!(effect, Effect::Send(To::Client(_), _));
+                    *sent |= matches!(
+                        effect,
+                        Effect::Send(_, Message::Replies { .. } | Message::RepliesDigest { .. })
+                    );
                 });
             let ordering = &mut node.replica.protocols.ordering;
             ordering.is_near = is_near;
