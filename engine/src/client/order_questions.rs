@@ -125,6 +125,7 @@ impl OrderQuestions {
             self.held.retain(|_, inbox| inbox.strong_count() > 0);
             self.sweeps_at = 2 * self.held.len() + 64;
         }
+        client.core.want_link(hold.node);
         let is_sent = self.send(client, hold.node, &hold.question.to_bytes(hold.id));
         if hold.question == Held::End {
             self.held.remove(&(hold.node, hold.id));

@@ -401,6 +401,14 @@ impl SharedDecrees {
         }
     }
 
+    /// The same for an acceptor that is no learner.
+    pub(crate) fn on_bare_vote(&self, epoch: u32, vote: Vote) {
+        let mut recent = self.lock();
+        if recent.tentative.add_bare_vote(epoch, vote) {
+            self.on_step(&mut recent);
+        }
+    }
+
     fn on_step(&self, recent: &mut Recent) {
         self.0.steps.fetch_add(1, Ordering::Release);
         recent.holding.drain(..).for_each(|waker| waker.wake());

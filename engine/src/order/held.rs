@@ -5,6 +5,7 @@
 //! receipt   the next decree that the learner will send u64        the bytes of an answer about the order
 //! decree    its number u64 | digest of the note [36]    or    … | note | body
 //! tentative its number + 2^63 | epoch u32 | regency u64 | chain [32] | digest of the note, and so on
+//! vote      the same without a digest, from an acceptor that is no learner
 //! change    1
 //! ```
 //!
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::messages::{TAG, number};
 use crate::execution::changes::Keys;
+use crate::protocol::vote::Vote;
 use crate::serialization::prefixed;
 
 pub(super) const HELD: u8 = 0x41;
@@ -76,6 +78,17 @@ pub struct ChainVote {
     pub epoch: u32,
     pub regency: u64,
     pub chain: [u8; 32],
+}
+
+impl ChainVote {
+    /// The value of `vote` names the chain.
+    pub(crate) fn of(epoch: u32, vote: Vote) -> ChainVote {
+        ChainVote {
+            epoch,
+            regency: vote.regency.0,
+            chain: vote.value.0.0,
+        }
+    }
 }
 
 /// How a receipt or an answer about a decree begins.

@@ -19,6 +19,7 @@ use crate::types::{NodeId, NodeSet, Time};
 pub(super) struct Thresholds {
     epoch: u32,
     acceptors: NodeSet,
+    learners: NodeSet,
     votes: usize,
     notes: usize,
 }
@@ -27,7 +28,8 @@ pub(super) struct Thresholds {
 #[derive(Debug, Default)]
 pub(super) struct NoteTally {
     decided: EqualAnswers<NoteDigest>,
-    tentative: EqualAnswers<(ChainVote, NoteDigest)>,
+    /// An acceptor that is no learner sends no digest.
+    tentative: EqualAnswers<(ChainVote, Option<NoteDigest>)>,
     /// With the time at which enough answers were equal.
     pub agreed: Option<(NoteDigest, Time)>,
 }
@@ -37,14 +39,19 @@ impl Thresholds {
         Thresholds {
             epoch: configuration.epoch().0,
             acceptors: configuration.acceptors(),
+            learners: configuration.learners(),
             votes: configuration.quorums().learn,
             notes: configuration.quorums().reply,
         }
     }
 
-    /// Whether these learners have enough votes among them.
-    pub fn can_decide(&self, learners: NodeSet) -> bool {
-        learners.len() - learners.minus(self.acceptors).len() >= self.votes
+    /// The acceptors that are no learners.
+    pub fn bare_voters(&self) -> NodeSet {
+        self.acceptors.minus(self.learners)
+    }
+
+    fn can_decide(&self, voters: NodeSet) -> bool {
+        voters.len() - voters.minus(self.acceptors).len() >= self.votes
     }
 }
 
@@ -54,17 +61,17 @@ impl NoteTally {
         &mut self,
         from: NodeId,
         vote: Option<ChainVote>,
-        digest: NoteDigest,
+        digest: Option<NoteDigest>,
         thresholds: &Thresholds,
         now: Time,
     ) {
-        match vote {
-            None => self.decided.add(from, digest),
-            Some(vote) if vote.epoch == thresholds.epoch => {
+        match (vote, digest) {
+            (None, Some(digest)) => self.decided.add(from, digest),
+            (Some(vote), _) if vote.epoch == thresholds.epoch => {
                 self.tentative.add(from, (vote, digest));
             }
             // Another epoch has other acceptors.
-            Some(_) => return,
+            _ => return,
         }
         if self.agreed.is_some() {
             return;
@@ -88,13 +95,19 @@ impl NoteTally {
     }
 
     fn before_decision(&self, thresholds: &Thresholds) -> Option<NoteDigest> {
-        let found = self.tentative.iter().find(|&(vote, digest)| {
-            let decided = self.decided.senders(|other| other == digest);
-            let voters = self.tentative.senders(|other| other.0 == *vote);
-            let noted = self.tentative.senders(|other| *other == (*vote, *digest));
+        let mut notes = self
+            .tentative
+            .iter()
+            .filter_map(|&(vote, digest)| Some((vote, digest?)));
+        let found = notes.find(|&(vote, digest)| {
+            let decided = self.decided.senders(|other| *other == digest);
+            let voters = self.tentative.senders(|other| other.0 == vote);
+            let noted = self
+                .tentative
+                .senders(|other| *other == (vote, Some(digest)));
             thresholds.can_decide(voters.union(decided))
                 && noted.union(decided).len() >= thresholds.notes
         });
-        found.map(|(_, digest)| *digest)
+        found.map(|(_, digest)| digest)
     }
 }

@@ -114,7 +114,15 @@ impl Subscription {
 
     /// A learner has answered tentatively.
     pub fn ask_all(&mut self, now: Time) {
-        self.asks_all_until = now + RENEW_EVERY;
+        if !self.asks_all(now) {
+            self.renew();
+        }
+        // This outlasts a renewal, so that an idle moment does not end it.
+        self.asks_all_until = now + RENEW_EVERY * 2;
+    }
+
+    pub fn asks_all(&self, now: Time) -> bool {
+        now < self.asks_all_until
     }
 
     /// Makes all due that have not failed.

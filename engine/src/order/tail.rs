@@ -19,9 +19,9 @@ use twostep_net::pool::Body;
 use twostep_protocol::__private::Rule;
 
 use super::decrees::check;
-use super::held::{Head, Held, RENEW_EVERY};
+use super::held::{Head, Held, RENEW_EVERY, Stripe};
 pub(crate) use super::links::PAUSE;
-use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX};
+use super::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX};
 use super::note_tally::{NoteTally, Thresholds};
 use super::reader::Reader;
 use super::sources::Sources;
@@ -131,6 +131,12 @@ impl Tail {
 
     /// None stands for a lost link.
     pub fn on_answer(&mut self, node: NodeId, answer: Option<Answer>, now: Time) {
+        if self
+            .thresholds
+            .is_some_and(|it| it.bare_voters().contains(node))
+        {
+            return self.on_bare_vote(node, answer, now);
+        }
         let Some(bytes) = self.subscription.on_answer(node, answer, now) else {
             return;
         };
@@ -157,7 +163,7 @@ impl Tail {
             return;
         }
         let tally = self.digests.entry(decree).or_default();
-        tally.add(node, vote, digest, thresholds, now);
+        tally.add(node, vote, Some(digest), thresholds, now);
         let body_at = bytes.len() - rest.len() + size_of::<NoteDigest>();
         // A new source sends bodies only after its receipt. A body that came with a tentative note does not come again.
         let is_omitted =
@@ -171,6 +177,20 @@ impl Tail {
             // Bodies differ in length, so a source may have more than its part of the window.
             let bytes_max = 2 * self.window_bytes / sources.len().min(2);
             self.bodies.add(decree, node, body, bytes_max);
+        }
+    }
+
+    /// Nothing else depends on an acceptor that is no learner, so its receipts and refusals do not count.
+    fn on_bare_vote(&mut self, node: NodeId, answer: Option<Answer>, now: Time) {
+        if let Some(Content::Bytes(bytes)) = answer.map(|it| it.content)
+            && let Some(Head { decree, vote }) = Head::take(&mut &bytes[..])
+            && let Some(thresholds) = self.thresholds.filter(|_| vote.is_some())
+            && (self.next..self.next + DECREES_MAX).contains(&decree)
+        {
+            self.digests
+                .entry(decree)
+                .or_default()
+                .add(node, vote, None, &thresholds, now);
         }
     }
 
@@ -196,7 +216,7 @@ impl Tail {
             Some(now)
         };
         self.choose_sources(view, now);
-        self.ask_due(view, now, ask);
+        self.ask_due(now, ask);
         reader.reached = self.subscription.reached();
         let is_news = std::mem::take(&mut self.has_receipt) && reader.reached.is_some();
         match next {
@@ -314,28 +334,36 @@ impl Tail {
         }
     }
 
-    fn ask_due(&mut self, (configuration, _): &View, now: Time, mut ask: impl FnMut(NodeId, Held)) {
-        let is_tentative = Thresholds::of(configuration).can_decide(configuration.learners());
+    fn ask_due(&mut self, now: Time, mut ask: impl FnMut(NodeId, Held)) {
         let (from, window) = (self.next, self.window());
         if from >= self.renews_at {
             self.renews_at = from + window / 4;
             self.subscription.renew();
         }
+        let question = |stripe: Option<Stripe>, is_anew| Held::Decrees {
+            from,
+            below: from + window,
+            has_bodies: stripe.is_some(),
+            is_anew,
+            decompresses: true,
+            is_tentative: true,
+            stripe: stripe.unwrap_or_default(),
+        };
+        let mut has_asked = false;
         self.subscription.ask_due(now, |node, is_anew| {
-            // Longer bodies shrink the window. It must not end before the follower renews it.
-            self.renews_at = self.renews_at.min(from + window / 4);
-            let stripe = self.sources.stripe(node);
-            let question = Held::Decrees {
-                from,
-                below: from + window,
-                has_bodies: stripe.is_some(),
-                is_anew,
-                decompresses: true,
-                is_tentative,
-                stripe: stripe.unwrap_or_default(),
-            };
-            ask(node, question);
+            has_asked = true;
+            ask(node, question(self.sources.stripe(node), is_anew));
         });
+        if !has_asked {
+            return;
+        }
+        // Longer bodies shrink the window. It must not end before the follower renews it.
+        self.renews_at = self.renews_at.min(from + window / 4);
+        // These forget the question by themselves once it is no longer renewed.
+        let voters = self.thresholds.filter(|_| self.subscription.asks_all(now));
+        for node in voters.map_or_default(|it| it.bare_voters()).iter() {
+            ask(node, question(None, false));
+        }
     }
 }
 

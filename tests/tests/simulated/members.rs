@@ -95,9 +95,7 @@ fn a_member_at_its_full_rate_voids_no_change_and_is_expelled() {
     };
     let mut drawn = calm(FaultModel::Lean, plan);
     let what = FaultKind::Renew;
-    // Only four of five changes of the epoch expel a member.
-    let renewals = [600, 1200, 1800].map(|at| Fault { at, what });
-    drawn.scenario.faults.extend(renewals);
+    drawn.scenario.faults.push(Fault { at: 600, what });
     let wanted = [
         "member at its full rate",
         "signed change overtaken by a rotation",

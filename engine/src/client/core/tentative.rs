@@ -58,6 +58,11 @@ impl ClientCore {
         self.needed_links.union(voters)
     }
 
+    /// A follower asks this node. It asks one that is no learner only for votes.
+    pub(in crate::client) fn want_link(&mut self, node: NodeId) {
+        self.counts_votes |= !self.learners.contains(node);
+    }
+
     /// Takes the vote of an acceptor, with its replies if it is a learner. If enough nodes sent the
     /// same, ends the calls.
     pub(super) fn on_tentative(

@@ -20,10 +20,12 @@ use crate::message::batch::Batch;
 use crate::node::observe::stages::{Stage, Stages};
 use crate::node::observe::timeline::Timeline;
 use crate::node::order::KeptOrder;
-use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
+use crate::protocol::vote::Vote;
+use crate::types::{ClientId, Decree, Epoch, Party, RecordSeq, Regency, Time};
 
 /// The effects of a step that the host has to carry out.
 pub(crate) struct Outbox {
+    epoch: Epoch,
     /// The link on which the current message arrived.
     pub asker: Asker,
     /// Without a journal: the last record, which counts as stored at once.
@@ -56,8 +58,9 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(window: u64, timeline: Timeline, order: Arc<KeptOrder>) -> Outbox {
+    pub fn new(epoch: Epoch, window: u64, timeline: Timeline, order: Arc<KeptOrder>) -> Outbox {
         Outbox {
+            epoch,
             asker: Asker::default(),
             stored: None,
             recorder: None,
@@ -79,7 +82,8 @@ impl Outbox {
     }
 
     /// Drops the pending effects of the old epoch's machine.
-    pub fn begin_epoch(&mut self) {
+    pub fn begin_epoch(&mut self, epoch: Epoch) {
+        self.epoch = epoch;
         self.stored = None;
         self.recorded = RecordSeq(0);
         self.delivered.clear();
@@ -143,6 +147,18 @@ impl<L: Links> Effects for Sink<'_, L> {
         if let (To::Client(client), Message::Found { entries, .. }) = (to, message) {
             let answered = cost(entries.bytes().len(), AuthCheck::Skipped);
             self.outbox.wasted.push((client, answered));
+        }
+        // Only an acceptor that is no learner answers without replies.
+        if let Message::Tentative {
+            regency,
+            decree,
+            value,
+            entries,
+        } = *message
+            && entries.bytes().is_empty()
+        {
+            let vote = Vote::new(regency, decree, value);
+            self.outbox.order.on_bare_vote(self.outbox.epoch.0, vote);
         }
         self.links.send(to, message);
     }

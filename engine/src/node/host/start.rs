@@ -265,6 +265,7 @@ impl Start {
             report.map_or(Regency(0), |report| report.regency),
         );
         let mut outbox = Outbox::new(
+            configuration.epoch(),
             configuration.limits().window,
             timeline,
             Arc::clone(&order.order),

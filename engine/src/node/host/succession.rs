@@ -145,7 +145,7 @@ impl Host {
         if images_base {
             self.execution.image_base();
         }
-        self.outbox.begin_epoch();
+        self.outbox.begin_epoch(configuration.epoch());
         self.outbox.timeline.on_epoch(&configuration, now);
         // The new machine knows nothing of the wall clock and the state machine yet.
         self.machine = machine;

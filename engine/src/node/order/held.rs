@@ -340,6 +340,17 @@ fn send_tentative<L: Copy>(
     feed: &mut Feed,
 ) -> Option<usize> {
     let recent = recent.lock();
+    if let Some((epoch, vote)) = recent.tentative.bare_vote_from(decree) {
+        let executed = recent.executed;
+        drop(recent);
+        feed.ahead = vote.decree.0 + 1;
+        let head = Head {
+            decree: vote.decree.0,
+            vote: Some(ChainVote::of(epoch, vote)),
+        };
+        let content = Content::Bytes(head.to_bytes());
+        return send(net, asker, Answer { executed, content }, &Body::empty()).then_some(0);
+    }
     let found = recent.tentative.get(decree);
     let found = found
         .filter(|(one, _)| !is_too_long(one) && !recent.clients.is_order_withheld(asker.client));
@@ -351,11 +362,7 @@ fn send_tentative<L: Copy>(
         feed.is_tentative &= decree <= executed;
         return Some(0);
     };
-    let vote = ChainVote {
-        epoch: one.note.epoch,
-        regency: vote.regency.0,
-        chain: vote.value.0.0,
-    };
+    let vote = ChainVote::of(one.note.epoch, vote);
     let (content, body) = encode(
         &one,
         Some(vote),

@@ -210,6 +210,10 @@ impl KeptOrder {
         (one.note.value == note.value).then(|| one.batch.clone())
     }
 
+    pub fn on_bare_vote(&self, epoch: u32, vote: Vote) {
+        self.recent.on_bare_vote(epoch, vote);
+    }
+
     pub fn on_tentative_answer(&self, vote: Vote) {
         self.recent.on_tentative_answer(vote);
     }

@@ -176,6 +176,8 @@ fn call_decided(answer: &mut Answer) {
     if let Content::Bytes(bytes) = &mut answer.content {
         let mut rest = &bytes[..];
         let head = Head::take(&mut rest).expect("a correct host wrote it");
-        *bytes = [&Head { vote: None, ..head }.to_bytes(), rest].concat();
+        if !rest.is_empty() {
+            *bytes = [&Head { vote: None, ..head }.to_bytes(), rest].concat();
+        }
     }
 }

@@ -76,7 +76,9 @@ impl World<'_> {
             && self.statements.endings.plan.is_none()
             && self.behind().is_empty()
             && Successor::time_set_back(bytes).is_none();
-        if !fits || !self.members.random.chance(800) {
+        // Admins do not leave it to chance once the hostile member has used up its rate.
+        let is_urgent = self.reached.times("member at its full rate") > 0;
+        if !fits || !self.members.random.chance(800) && !is_urgent {
             return None;
         }
         self.follow_epoch_of_members();
