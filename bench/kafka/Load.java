@@ -150,9 +150,9 @@ public final class Load {
             return consume(consumer, sent, began);
         } finally {
             isOver = true;
-            threads.shutdownNow();
-            check(threads.awaitTermination(PATIENCE_S, TimeUnit.SECONDS), "a thread of the load goes on");
+            threads.shutdown();
             producers.forEach(producer -> producer.close(Duration.ofSeconds(1)));
+            check(threads.awaitTermination(PATIENCE_S, TimeUnit.SECONDS), "a thread of the load goes on");
         }
     }
 
@@ -166,10 +166,7 @@ public final class Load {
                 consumer.poll(Duration.ofMillis(COMMIT_EVERY_MS));
             }
         } catch (RuntimeException error) {
-            // The end of the load interrupts this thread.
-            if (!isOver) {
-                failure.set(error);
-            }
+            failure.set(error);
         }
     }
 
