@@ -20,11 +20,12 @@ use twostep_crypto::Identity;
 use twostep_net::__private::tells_of_revocation;
 use twostep_net::pool::Pool;
 use twostep_net::{
-    Address, Body, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net,
-    NetError, Reactor, ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
+    Address, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError,
+    Reactor, ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
 };
 
 use super::epochs::{Cluster, NodeKeys, change_links, dial};
+use super::lent_bundles::LentBundles;
 use super::revocation::Revocation;
 use super::silence::Silence;
 use super::{
@@ -316,6 +317,7 @@ impl ClientHost<'_> {
     /// The core, and the effects of its next step.
     fn step<'s>(&'s mut self, net: &'s mut Net, now: Time) -> (&'s mut ClientCore, Sink<'s>) {
         let sink = Sink {
+            lent: self.core.lent_bundles(),
             now,
             net,
             application: self.application,
@@ -522,6 +524,7 @@ impl Service for ClientHost<'_> {
 
 /// The [`ClientEffects`] of one step.
 struct Sink<'a> {
+    lent: LentBundles,
     now: Time,
     net: &'a mut Net,
     application: &'a mut dyn Application,
@@ -531,8 +534,8 @@ struct Sink<'a> {
     outgoing_hook: &'a mut Option<Box<dyn OutgoingHook>>,
 }
 
-impl Sink<'_> {
-    fn send_message(&mut self, to: NodeSet, message: &Message<'_>, bundle: Option<&Body>) {
+impl ClientEffects for Sink<'_> {
+    fn send(&mut self, to: NodeSet, message: &Message<'_>) {
         let net = &mut *self.net;
         if let Some(hook) = self.outgoing_hook {
             return hook.alter(self.leader, to, message, &mut |to, bytes| {
@@ -543,24 +546,18 @@ impl Sink<'_> {
                 }
             });
         }
+        let lent = match message {
+            Message::Submit { bundle, .. } => self.lent.buffer_of(bundle),
+            _ => None,
+        };
         let mut encoded = self.encoder.encode(message);
-        encoded.shared = encoded.shared.or(bundle);
+        encoded.shared = encoded.shared.or(lent.as_ref());
         for node in to.iter() {
             if let Some(link) = net.link_to(node) {
                 // If the link is full, the client retransmits later.
                 let _ = encoded.send(net, link);
             }
         }
-    }
-}
-
-impl ClientEffects for Sink<'_> {
-    fn send(&mut self, to: NodeSet, message: &Message<'_>) {
-        self.send_message(to, message, None);
-    }
-
-    fn __send_shared(&mut self, to: NodeSet, message: &Message<'_>, bundle: &Body) {
-        self.send_message(to, message, Some(bundle));
     }
 
     fn opened(&mut self, session: SessionHandle, token: u64, result: Result<SessionId, OpenError>) {

@@ -46,6 +46,7 @@ mod hurry;
 mod inbox;
 mod late_replies;
 mod learners;
+mod lent_bundles;
 mod long_wait;
 mod matching;
 mod notices;
@@ -226,16 +227,6 @@ pub enum CallRefused {
 pub trait ClientEffects {
     /// Sends a message to these nodes.
     fn send(&mut self, to: NodeSet, message: &Message<'_>);
-    /// The same for a `Submit` whose bundle has a buffer that links can share.
-    #[doc(hidden)]
-    fn __send_shared(
-        &mut self,
-        to: NodeSet,
-        message: &Message<'_>,
-        _bundle: &twostep_net::pool::Body,
-    ) {
-        self.send(to, message);
-    }
     /// A session has opened, or failed to open. After a failure its handle is void.
     fn opened(&mut self, session: SessionHandle, token: u64, result: Result<SessionId, OpenError>);
     /// A call has ended. `token` is the one that the host passed with the call.

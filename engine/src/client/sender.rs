@@ -1,14 +1,12 @@
 //! Packs requests into bundles, authenticates the bundles, and sends them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use twostep_crypto::{Identity, Scope, Signature};
-use twostep_net::pool::__private::{lend, reclaim};
-use twostep_net::pool::Body;
 use twostep_protocol::__private::{name_client, swap_buffer};
 
 use super::ClientEffects;
+use super::lent_bundles::{LENT_BYTES_MIN, LentBundles};
 use super::sent_bundles::SentBundles;
 use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
@@ -23,10 +21,6 @@ use crate::types::{ClientId, Digest, NodeSet, Party, Seq, SessionId, Timestamp};
 /// Tags may be this long, or as long as their bundle. The leader sends them to every node, so beyond
 /// that a signature alone costs less.
 const TAGS_BYTES_FREE: usize = 512;
-/// From this length on, links send a bundle from its own buffer.
-const LENT_BYTES_MIN: usize = 16 << 10;
-/// The most buffers that wait for their reuse.
-const LENT_MAX: usize = 4;
 
 /// How a bundle proves that this client made it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,8 +56,7 @@ pub(super) struct Sender {
     tagged: BundleWriter,
     /// The bundle without tags: signed, or without a proof.
     other: BundleWriter,
-    /// The last long bundles, oldest first. A link may still hold them.
-    lent: VecDeque<Body>,
+    pub(super) lent: LentBundles,
 }
 
 impl Sender {
@@ -84,7 +77,7 @@ impl Sender {
                 - proof_bytes_max,
             tagged: BundleWriter::new(client),
             other: BundleWriter::new(client),
-            lent: VecDeque::new(),
+            lent: LentBundles::default(),
             named: client,
             signed_for_now: false,
             is_forwarded: false,
@@ -214,20 +207,8 @@ impl Sender {
         if bundle.len() < LENT_BYTES_MIN {
             fx.send(to, &Message::Submit { retry, bundle });
         } else {
-            let spare = self.lent.front_mut().and_then(reclaim);
-            if spare.is_some() || self.lent.len() == LENT_MAX {
-                self.lent.pop_front();
-            }
-            let bundle = lend(swap_buffer(writer, spare.unwrap_or_default()));
-            fx.__send_shared(
-                to,
-                &Message::Submit {
-                    retry,
-                    bundle: &bundle,
-                },
-                &bundle,
-            );
-            self.lent.push_back(bundle);
+            let bundle = &self.lent.add(|spare| swap_buffer(writer, spare));
+            fx.send(to, &Message::Submit { retry, bundle });
         }
         if tagged {
             self.sent.add(writer.digest());

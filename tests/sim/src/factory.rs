@@ -53,12 +53,6 @@ pub trait NodeFactory {
     fn lies(&self) -> BTreeMap<&'static str, Lies> {
         BTreeMap::new()
     }
-
-    /// Whether the world has a follower that takes tentative notes for decided ones.
-    #[doc(hidden)]
-    fn has_gullible_follower(&self) -> bool {
-        false
-    }
 }
 
 /// Makes correct nodes only.

@@ -73,7 +73,7 @@ pub mod world;
 pub mod __private {
     use std::time::Duration;
 
-    use twostep_engine::types::NodeId;
+    use twostep_engine::types::{Decree, NodeId, Time};
 
     use crate::scenario::Mix;
     pub use crate::scenario::day::{Burst, Day, DayEvent};
@@ -90,6 +90,21 @@ pub mod __private {
     }
     pub mod judge {
         pub use crate::judge::*;
+    }
+
+    /// Those of [`MUTANTS`](crate::mutants::MUTANTS), and later ones.
+    pub fn all_mutants() -> impl Iterator<Item = &'static crate::mutants::Mutant> {
+        crate::mutants::all()
+    }
+
+    /// From now on a follower takes each decree as early as it can.
+    pub fn add_current_follower(world: &mut World<'_>, seed: u64) {
+        world.add_current_follower(seed);
+    }
+
+    /// When that follower has got each decree since the last call.
+    pub fn take_followed(world: &mut World<'_>) -> Vec<(Decree, Time)> {
+        world.take_followed()
     }
 
     /// What `twostep sim --faults all` runs for a seed.

@@ -38,6 +38,7 @@ use crate::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use crate::disk::DiskFate;
 use crate::factory::{NodeFactory, Restart, with_rules};
 use crate::random::Random;
+use crate::reached::Reached;
 use crate::rules::{
     ACCEPT_BELOW_PROMISE, LEARN_QUORUM_LESS_ONE, RIGHT, RuleSet, S1_LITERAL, S3_REPEATED_SIGNER,
     S6_ANY_REGENCY, S7_PAIRS, VOUCHER_OF_4F,
@@ -45,6 +46,7 @@ use crate::rules::{
 use crate::runner::{SeedReport, run_scenario, run_seeds, trace_scenario};
 use crate::scenario::{Fault, FaultKind, Gullible, OPERATIONS_MIN, Scenario, SimOptions};
 use crate::topology::{Topology, node_id};
+use crate::world::current_follower::GULLIBLE_FOLLOWER;
 
 /// A wrong rule, and what turns it into harm.
 #[derive(Clone, Copy, Debug)]
@@ -183,8 +185,7 @@ const LATER_MUTANTS: [Mutant; 1] = [Mutant {
     )
 }];
 
-#[doc(hidden)]
-pub fn all() -> impl Iterator<Item = &'static Mutant> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Mutant> {
     MUTANTS.iter().chain(&LATER_MUTANTS)
 }
 
@@ -491,7 +492,9 @@ impl NodeFactory for MutantNodes {
         self.byzantine.byzantine()
     }
 
-    fn has_gullible_follower(&self) -> bool {
-        self.mutant.has_gullible_follower
+    fn reached(&self) -> Reached {
+        let mut reached = Reached::default();
+        reached.note_times(GULLIBLE_FOLLOWER, self.mutant.has_gullible_follower.into());
+        reached
     }
 }

@@ -19,7 +19,7 @@ mod clock_jumps;
 mod clocks;
 mod connected;
 mod copies;
-mod current_follower;
+pub(crate) mod current_follower;
 mod day;
 mod delivery;
 mod distant;

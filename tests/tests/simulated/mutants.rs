@@ -250,7 +250,7 @@ fn equivocate(seeds: u64) {
 #[test]
 #[ignore = "slow"]
 fn every_wrong_rule_is_found_and_nothing_else() {
-    for mutant in twostep_sim::mutants::all() {
+    for mutant in twostep_sim::__private::all_mutants() {
         let found = mutant.hunt(0..SEEDS, || {});
         let found = found.unwrap_or_else(|| panic!("{} survived {SEEDS} seeds", mutant.name));
         let (seed, what) = (found.seed, found.violation.expect("it is what was found"));

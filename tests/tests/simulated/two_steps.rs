@@ -9,6 +9,7 @@ use twostep_engine::configuration::Tuning;
 use twostep_engine::machine::{Event, Path};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, Regency, Time};
+use twostep_sim::__private::{add_current_follower, take_followed};
 use twostep_sim::factory::Honest;
 use twostep_sim::network::End;
 use twostep_sim::scenario::Scenario;
@@ -186,11 +187,11 @@ fn to_follower(model: FaultModel, f: usize, tentative: bool, from: u64) -> Vec<u
     open_sessions(&mut world);
     world.keep_observed();
     change_leaders(&mut world, Regency(from));
-    world.add_current_follower(1);
+    add_current_follower(&mut world, 1);
     let pause = Duration::from_nanos(20 * UNIT_NS);
     let mut call = || {
         world.run(pause, |_| false).expect("clean");
-        world.take_followed();
+        take_followed(&mut world);
         let (called, before) = (world.now, world.committed);
         world.ask(0, 1);
         assert!(
@@ -199,7 +200,7 @@ fn to_follower(model: FaultModel, f: usize, tentative: bool, from: u64) -> Vec<u
                 .expect("clean")
         );
         world.run(pause, |_| false).expect("clean");
-        let (_, at) = *world.take_followed().last().expect("it has the decree");
+        let (_, at) = *take_followed(&mut world).last().expect("it has the decree");
         (at.0 - called.0).div_ceil(UNIT_NS)
     };
     // The first tentative note makes the follower ask all learners.

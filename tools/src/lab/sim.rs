@@ -71,7 +71,9 @@ fn rules(text: &str) -> Result<RulesFlag, String> {
     if text == "standard" {
         return Ok(RulesFlag::Standard);
     }
-    let names = || Vec::from_iter(mutants::all().map(|mutant| mutant.name)).join(", ");
+    let names = || {
+        Vec::from_iter(twostep_sim::__private::all_mutants().map(|mutant| mutant.name)).join(", ")
+    };
     mutants::by_name(text)
         .map(RulesFlag::Wrong)
         .ok_or_else(|| format!("expected standard or one of {}", names()))
@@ -270,7 +272,7 @@ mod tests {
     #[test]
     fn rules_have_names() {
         assert!(matches!(rules("standard"), Ok(RulesFlag::Standard)));
-        for mutant in mutants::all() {
+        for mutant in twostep_sim::__private::all_mutants() {
             assert!(
                 matches!(rules(mutant.name), Ok(RulesFlag::Wrong(found)) if found.name == mutant.name)
             );

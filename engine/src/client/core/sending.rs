@@ -7,6 +7,7 @@ use twostep_protocol::__private::Room;
 
 use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
+use crate::client::lent_bundles::LentBundles;
 use crate::client::session::Session;
 use crate::client::{CallRefused, ClientEffects, SessionHandle};
 use crate::execution::append_batch::ANNEX_ROOM_BYTES;
@@ -75,6 +76,10 @@ impl ClientCore {
             }
         }
         self.counters.bundles += self.sender.send_all(false, to, fx);
+    }
+
+    pub(in crate::client) fn lent_bundles(&self) -> LentBundles {
+        self.sender.lent.clone()
     }
 
     /// A node says that processors limit the cluster. Only the leader can know that.

@@ -19,6 +19,8 @@ use crate::random::Random;
 
 /// How many of 1000 worlds with tentative execution have one.
 const PER_MILLE: u64 = 500;
+/// If the factory notes this, the follower takes tentative notes for decided ones.
+pub(crate) const GULLIBLE_FOLLOWER: &str = "gullible follower";
 
 pub(super) struct CurrentFollower {
     reader: Reader,
@@ -31,6 +33,7 @@ pub(super) struct CurrentFollower {
     arrivals: BTreeMap<NodeId, Time>,
     due: Time,
     random: Random,
+    is_gullible: bool,
     taken: Vec<(Decree, Time)>,
 }
 
@@ -44,17 +47,20 @@ impl CurrentFollower {
 }
 
 impl World<'_> {
+    fn has_gullible_follower(&self) -> bool {
+        self.factory.reached().times(GULLIBLE_FOLLOWER) > 0
+    }
+
     pub(super) fn draw_current_follower(&mut self, seed: u64) {
         let is_wanted = Random::fork(seed, "current follower").chance(PER_MILLE)
-            || self.factory.has_gullible_follower();
+            || self.has_gullible_follower();
         if is_wanted && self.scenario.tuning.tentative {
             self.add_current_follower(seed);
         }
     }
 
     /// From now on a follower takes each decree as early as it can.
-    #[doc(hidden)]
-    pub fn add_current_follower(&mut self, seed: u64) {
+    pub(crate) fn add_current_follower(&mut self, seed: u64) {
         for stream in self.nodes.0.iter().filter_map(|node| node.stream.as_ref()) {
             stream.lock().keep_bytes(STREAM_BYTES);
         }
@@ -69,13 +75,13 @@ impl World<'_> {
             arrivals: BTreeMap::new(),
             due: Time(0),
             random,
+            is_gullible: self.has_gullible_follower(),
             taken: Vec::new(),
         });
     }
 
     /// When that follower has got each decree since the last call.
-    #[doc(hidden)]
-    pub fn take_followed(&mut self) -> Vec<(Decree, Time)> {
+    pub(crate) fn take_followed(&mut self) -> Vec<(Decree, Time)> {
         let follower = self.current_follower.as_mut();
         follower.map_or_default(|it| std::mem::take(&mut it.taken))
     }
@@ -150,7 +156,7 @@ impl World<'_> {
             };
             for message in link.take_answers() {
                 let (_, mut answer) = Answer::parse(&message).expect("a correct host wrote it");
-                if self.factory.has_gullible_follower() {
+                if follower.is_gullible {
                     call_decided(&mut answer);
                 }
                 let at = self.now + Duration::from_nanos(follower.random.between(least, most));

@@ -15,6 +15,8 @@
 //! a slightly old [`Horizon`] tells, and checks each decree once in a regency. A wrong guess costs
 //! one check, or leaves one to the replica. It never changes what is decided.
 
+pub(crate) mod together;
+
 use std::sync::Arc;
 
 use twostep_crypto::Scope;
@@ -160,41 +162,8 @@ pub struct Precheck {
     pool: Pool,
     /// By decree modulo the window: the last checked proposal. Repeated ones are not checked again.
     seen: Vec<(Regency, Decree)>,
-    /// Whether it leaves the authenticators of bundles to [`check_together`].
+    /// Whether it leaves the authenticators of bundles to [`together::check_together`].
     collects: bool,
-}
-
-/// From now on `precheck` leaves the authenticators of submitted bundles to [`check_together`].
-pub fn collecting(precheck: Precheck) -> Precheck {
-    Precheck {
-        collects: true,
-        ..precheck
-    }
-}
-
-/// Checks the authenticators of the new bundles among these messages. Their signatures share one batch.
-pub fn check_together(precheck: &Precheck, horizon: Horizon, messages: &mut [Prechecked]) {
-    if !precheck.leads(horizon) {
-        return;
-    }
-    let unchecked = messages
-        .iter_mut()
-        .filter_map(|message| match &mut message.0 {
-            Content::Submit {
-                retry: false,
-                bundle,
-                authentic: place @ None,
-                ..
-            } => Some((bundle.clone(), place)),
-            _ => None,
-        });
-    let (bundles, places): (Vec<_>, Vec<_>) = unchecked.unzip();
-    if !bundles.is_empty() {
-        let results = precheck.verifier.check_each_submitted(&bundles);
-        for (place, result) in places.into_iter().zip(results) {
-            *place = Some(result);
-        }
-    }
 }
 
 impl Precheck {

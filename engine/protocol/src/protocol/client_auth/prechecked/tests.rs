@@ -1,5 +1,6 @@
 //! A replica does the same with prechecked messages as with plain ones.
 
+use super::together::{check_together, collecting};
 use super::*;
 use crate::configuration::Admission;
 use crate::machine::Input;
