@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 42] = [
+const HOSTS: [&str; 43] = [
     "__private.rs",
     "node",
     "discovery",
@@ -26,6 +26,8 @@ const HOSTS: [&str; 42] = [
     "client/following.rs",
     "client/held_question.rs",
     "client/inbox.rs",
+    // The host finds the buffer of a bundle there. No rule depends on it.
+    "client/lent_bundles.rs",
     "client/page_follower.rs",
     "client/learners.rs",
     "client/order_links.rs",
