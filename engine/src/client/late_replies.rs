@@ -61,7 +61,8 @@ mod tests {
     fn asks_after(wait_ms: u32) -> Vec<u8> {
         let mut replies = LateReplies::default();
         let asks = |call: &u8| {
-            let (digest, now) = (Digest([*call; 32]), Time(0) + MS * 100 * u32::from(*call));
+            let digest = Digest([*call; 32]);
+            let now = Time(0) + MS * 100 * u32::from(*call);
             replies.on_lone(NodeId(2), Digest([255; 32]), now);
             replies.on_lone(NodeId(1), digest, now);
             replies.on_agreed(digest, MS * 5, now + MS * wait_ms)

@@ -1,5 +1,5 @@
-//! Gets each new decree as the learners execute it: digests from all that hold the question, and the body
-//! from one of them, its *source*. The [`Reader`] mends whatever goes wrong.
+//! A current follower gets each new decree as the learners execute it. Each learner that holds its question
+//! sends a digest, and the decree's *source* also sends the body. The [`Reader`] fetches a wrong or late body.
 //!
 //! | event | rule |
 //! |---|---|
@@ -359,7 +359,7 @@ impl Tail {
         }
         // Longer bodies shrink the window. It must not end before the follower renews it.
         self.renews_at = self.renews_at.min(from + window / 4);
-        // These forget the question by themselves once it is no longer renewed.
+        // An acceptor drops a question that the follower does not renew, so the follower sends it no end.
         let voters = self.thresholds.filter(|_| self.subscription.asks_all(now));
         for node in voters.map_or_default(|it| it.bare_voters()).iter() {
             ask(node, question(None, false));

@@ -134,7 +134,8 @@ impl Follower {
             questions.insert(node, question);
             self.gets(node, decree.to_le_bytes().into());
         }
-        let (message, mut source) = (self.long_message(decree), None);
+        let message = self.long_message(decree);
+        let mut source = None;
         for (node, question) in questions {
             let Held::Decrees {
                 below,
@@ -395,7 +396,9 @@ const VOTE: ChainVote = ChainVote {
 
 #[test]
 fn a_tentative_note_needs_equal_votes_of_all_but_f_acceptors() {
-    let (epoch, regency, chain) = (1, 1, [2; 32]);
+    let epoch = 1;
+    let regency = 1;
+    let chain = [2; 32];
     for (third, expected) in [
         (VOTE, "[1]"),
         (ChainVote { epoch, ..VOTE }, "wait"),
@@ -493,7 +496,8 @@ fn a_window_that_shrinks_is_renewed_before_it_ends() {
 
 /// A follower that gets long bodies from three sources, and is at decree 5.
 fn with_three_sources() -> (Follower, BTreeMap<NodeId, Held>) {
-    let (mut follower, mut questions) = (Follower::current(), BTreeMap::new());
+    let mut follower = Follower::current();
+    let mut questions = BTreeMap::new();
     follower.tail.subscription.renew();
     follower.step();
     for decree in 1..5 {

@@ -330,7 +330,8 @@ mod tests {
     #[test]
     fn the_ring_grows_only_while_its_buffers_are_in_use() {
         let mut buffers = RecvBuffers::new(64, 10).unwrap();
-        let (mut head, mut chunks) = (0, ReceivedChunks::default());
+        let mut head = 0;
+        let mut chunks = ReceivedChunks::default();
         for _ in 0..100 {
             fill(&mut buffers, &mut head, &mut chunks, b"one");
             buffers.discard(&mut chunks);
@@ -348,7 +349,8 @@ mod tests {
     #[test]
     fn buffers_in_use_are_not_in_the_ring() {
         let mut buffers = RecvBuffers::new(2, 10).unwrap();
-        let (mut head, mut chunks) = (0, ReceivedChunks::default());
+        let mut head = 0;
+        let mut chunks = ReceivedChunks::default();
         fill(&mut buffers, &mut head, &mut chunks, b"one");
         assert!(buffers.any_free());
         fill(&mut buffers, &mut head, &mut chunks, b"two");

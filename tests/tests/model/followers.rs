@@ -95,7 +95,8 @@ fn search<M: DecreeModel<State: Clone + Eq + Hash>>(
     quorums: Quorums,
     model: &M,
 ) -> Findings {
-    let (mut waiting, learners) = (model.init_states(), model.learners());
+    let mut waiting = model.init_states();
+    let learners = model.learners();
     let mut seen: HashSet<_> = waiting.iter().cloned().collect();
     let mut findings = Findings::default();
     while let Some(state) = waiting.pop() {

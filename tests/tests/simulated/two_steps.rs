@@ -192,7 +192,8 @@ fn to_follower(model: FaultModel, f: usize, tentative: bool, from: u64) -> Vec<u
     let mut call = || {
         world.run(pause, |_| false).expect("clean");
         take_followed(&mut world);
-        let (called, before) = (world.now, world.committed);
+        let called = world.now;
+        let before = world.committed;
         world.ask(0, 1);
         assert!(
             world

@@ -294,7 +294,8 @@ mod tests {
     /// Its first answer was slow, so the client believes in a long route.
     #[test]
     fn a_crowded_client_sends_one_large_bundle_for_each_answer() {
-        let (mut pacer, now) = (Pacer::of_client(4), Time(0) + MS * 300);
+        let mut pacer = Pacer::of_client(4);
+        let now = Time(0) + MS * 300;
         pacer.on_sent(1, 600, false, Time(0));
         pacer.window.on_acknowledged(1, now);
         pacer.on_grant(1000, now);

@@ -135,7 +135,8 @@ impl World<'_> {
         }
         for (node, question) in questions {
             follower.asked.insert(node);
-            let (_entered, own) = (self.enter(node), &mut self.nodes[node]);
+            let _entered = self.enter(node);
+            let own = &mut self.nodes[node];
             if let Some(host) = &own.host {
                 let link =
                     own.held[Holder::Follower as usize].get_or_insert_with(|| host.follower_link());
@@ -146,7 +147,8 @@ impl World<'_> {
 
     fn collect_answers(&mut self, follower: &mut CurrentFollower) {
         let links = &self.scenario.links;
-        let (least, most) = (links.delay_min_ns, links.delay_max_ns);
+        let least = links.delay_min_ns;
+        let most = links.delay_max_ns;
         for node in follower.asked.iter() {
             let _entered = self.enter(node);
             let Some(link) = &mut self.nodes[node].held[Holder::Follower as usize] else {

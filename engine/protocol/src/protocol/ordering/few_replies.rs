@@ -59,7 +59,8 @@ pub(super) fn has_turn(learners: NodeSet, node: NodeId, decree: Decree, count: u
 
 /// Whether f+1 other learners have the turn for this decree, and keep up. They reply in full.
 pub(super) fn others_reply(member: &Member, witness: &Witness, decree: Decree) -> bool {
-    let (learners, count) = (member.learners(), member.quorums().reply);
+    let learners = member.learners();
+    let count = member.quorums().reply;
     let mut repliers = learners
         .iter()
         .filter(|node| has_turn(learners, *node, decree, count));

@@ -327,7 +327,8 @@ fn two_learners_reply_to_a_crowd_on_a_lan_while_they_keep_up() {
             let ordering = &mut node.replica.protocols.ordering;
             ordering.is_near = is_near;
             ordering.execution.executed = Decree(decree - 1);
-            let (decree, results) = (Decree(decree), Digest::ZERO);
+            let decree = Decree(decree);
+            let results = Digest::ZERO;
             node.step(Input::Executed {
                 decree,
                 replies: &replies,

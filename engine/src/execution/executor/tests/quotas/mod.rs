@@ -341,7 +341,8 @@ fn a_commit_ends_no_tentative_chain_although_its_client_may_not_append() {
                 };
                 learner.change_as_of_old(Change::SetClient(Box::new(entry)));
             }
-            let (mut consumer, mut producer) = (learner.open(WRITER), learner.open(OTHER));
+            let mut consumer = learner.open(WRITER);
+            let mut producer = learner.open(OTHER);
             let commits = [(); 3]
                 .map(|()| learner.bundle(&mut consumer, RequestKind::Admin, &commit.to_bytes()));
             let appends =
