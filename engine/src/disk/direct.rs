@@ -20,12 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[cfg(target_os = "linux")]
 pub(super) fn reopen(file: &File) -> Option<File> {
     use std::os::fd::AsRawFd;
-
-    use rustix::fs::{Mode, OFlags};
+    use std::os::unix::fs::OpenOptionsExt;
 
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
-    let direct = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
+    // rustix defines `OFlags::DSYNC` as `O_SYNC`, which also commits the file's times and costs a second flush.
+    let flags = libc::O_DIRECT | libc::O_DSYNC;
+    let direct = File::options().write(true).custom_flags(flags).open(path);
+    let direct = direct.ok()?;
     direct.try_lock_shared().ok().map(|()| direct)
 }
 
@@ -69,6 +70,15 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
+
+    #[test]
+    #[ignore = "needs O_DIRECT"]
+    fn a_write_syncs_its_data_and_not_the_times_of_its_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let direct = reopen(file.as_file()).expect("the file system takes direct writes");
+        let flags = rustix::fs::fcntl_getfl(&direct).unwrap().bits();
+        assert_eq!(flags.cast_signed() & libc::O_SYNC, libc::O_DSYNC);
+    }
 
     #[test]
     #[ignore = "needs O_DIRECT"]
