@@ -21,6 +21,7 @@
 
 pub mod answers;
 pub(crate) mod awaited_change;
+mod body_patience;
 pub(crate) mod decrees;
 mod digests;
 pub mod direct;

@@ -3,11 +3,12 @@
 //! | the recent bodies are | they come from | why |
 //! |---|---|---|
 //! | short | one learner | the slowest of several would delay each decree |
-//! | long | all learners but the leader, in turn by decree | otherwise the uplink of one learner would limit the cluster |
+//! | long | the learners that hold the question, except the leader, in turn by decree | otherwise the uplink of one learner would limit the cluster |
 //!
 //! A source that lies, is late or drops the question gets no turn for a while. So no liar can keep changing
 //! the turns. The leader is a source only if fewer than two other learners are left.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::held::Stripe;
@@ -26,8 +27,7 @@ pub(super) struct Sources {
     /// The mean length of recent bodies.
     bytes_each: usize,
     take_turns: bool,
-    suspended: NodeSet,
-    suspended_until: Time,
+    suspended_until: BTreeMap<NodeId, Time>,
 }
 
 impl Sources {
@@ -69,8 +69,7 @@ impl Sources {
 
     /// The body from this source was wrong or late.
     pub fn suspend(&mut self, node: NodeId, now: Time) {
-        self.suspended.insert(node);
-        self.suspended_until = now + SUSPENSION;
+        self.suspended_until.insert(node, now + SUSPENSION);
     }
 
     /// Chooses among the learners that hold the question. Returns whether the sources have changed.
@@ -89,13 +88,12 @@ impl Sources {
         }
         let others = sound.minus(NodeSet::one(leader));
         let eligible = if others.len() > 1 { others } else { sound };
-        if now >= self.suspended_until {
-            self.suspended = NodeSet::EMPTY;
-        }
-        let mut candidates = eligible.minus(self.suspended);
+        self.suspended_until.retain(|_, until| now < *until);
+        let mut candidates = eligible.minus(self.suspended_until.keys().copied().collect());
         if candidates.is_empty() {
             // All have failed. Only those that were the last sources stay suspended.
-            self.suspended = self.chosen;
+            self.suspended_until
+                .retain(|node, _| self.chosen.contains(*node));
             candidates = Some(eligible.minus(self.chosen))
                 .filter(|it| !it.is_empty())
                 .unwrap_or(eligible);

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | enough digests are equal (`note_tally.rs`), and the body fits | the follower has the decree |
 //! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and the source is suspended (`sources.rs`) |
-//! | a body was late | it waits twice as long for the next ones, until all have been quick for a while |
+//! | a body was late | it waits twice as long for the next ones, until one source has been quick for a while (`body_patience.rs`) |
 //! | the source is still sending earlier bodies then | that time does not count, up to a bound |
 //! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
 //! | the learners are two windows ahead | its owner drops it, until the reader has caught up |
@@ -18,6 +18,7 @@ use std::time::Duration;
 use twostep_net::pool::Body;
 use twostep_protocol::__private::Rule;
 
+use super::body_patience::BodyPatience;
 use super::decrees::check;
 use super::held::{Head, Held, RENEW_EVERY, Stripe};
 pub(crate) use super::links::PAUSE;
@@ -32,12 +33,11 @@ use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
 use crate::types::{NodeId, Time};
 
-/// The bodies that may be on their way, by the size of recent ones. It keeps twice as many.
+/// The bodies that may be on their way, by the size of recent ones. It keeps twice as many from a single
+/// source, or as many from each of several.
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 /// The longest pause between polls, if nothing else would tell of a decree.
 pub(crate) const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// The patience for bodies falls only after this long without a slow one. Small bodies are quick on any link.
-const CALM: Duration = Duration::from_secs(1);
 /// A source that keeps sending gets this many times what late bodies have added to the patience.
 const QUEUE_FACTOR: u32 = 16;
 
@@ -74,10 +74,7 @@ pub struct Tail {
     /// The last decree that it has left to the reader.
     fetched: u64,
     has_receipt: bool,
-    /// How long it waits for a body. That grows on slow links.
-    patience: Duration,
-    /// When a body was last slow, or the patience fell.
-    calm_since: Time,
+    patience: BodyPatience,
     /// When the source last brought the next decree.
     taken_at: Time,
     /// Since when it waits for more digests of the next decree, and for how long.
@@ -102,8 +99,7 @@ impl Tail {
             has_stripes: false,
             fetched: 0,
             has_receipt: false,
-            patience: PAUSE,
-            calm_since: Time(0),
+            patience: BodyPatience::new(),
             taken_at: Time(0),
             heard_at: None,
             pause: PAUSE,
@@ -173,6 +169,7 @@ impl Tail {
             let body = Unchecked {
                 bytes: Body::from_vec(bytes).slice(body_at..),
                 is_tentative: vote.is_some(),
+                arrived_at: now,
             };
             // Bodies differ in length, so a source may have more than its part of the window.
             let bytes_max = 2 * self.window_bytes / sources.len().min(2);
@@ -245,27 +242,18 @@ impl Tail {
         let (mut decrees, mut taken) = (Vec::new(), 0);
         while taken < PIECE_BYTES_MAX
             && let Some((digest, agreed_at)) = self.agreed(self.next)
-            && let Some((
-                from,
-                Unchecked {
-                    bytes,
-                    is_tentative,
-                },
-            )) = self.bodies.pop_through(self.next)
+            && let Some((from, body)) = self.bodies.pop_through(self.next)
         {
-            let Some(decree) = check(&bytes, &digest, limits) else {
-                self.liar = self.liar.or((!is_tentative).then_some(from));
+            let bytes = &body.bytes;
+            let Some(decree) = check(bytes, &digest, limits) else {
+                self.liar = self.liar.or((!body.is_tentative).then_some(from));
                 continue;
             };
             taken += bytes.len();
             self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
             self.sources.on_body(bytes.len());
-            if now.since(agreed_at) >= self.patience / 4 {
-                self.calm_since = now;
-            } else if now.since(self.calm_since) >= CALM {
-                self.patience = PAUSE.max(self.patience * 3 / 4);
-                self.calm_since = now;
-            }
+            let took = body.arrived_at.since(agreed_at);
+            self.patience.on_body(from, took, now);
             self.taken_at = now;
             self.advance(self.next + 1);
             decrees.push(decree);
@@ -280,14 +268,14 @@ impl Tail {
             return None;
         }
         if let Some((_, agreed_at)) = self.agreed(self.next) {
-            let patience = self.patience.max(round_trips);
+            let patience = self.patience.wait.max(round_trips);
             // In a burst, a body waits behind earlier ones. On a fast link no source has an excuse.
-            let queued_max = RENEW_EVERY.min(self.patience.saturating_sub(PAUSE) * QUEUE_FACTOR);
+            let queued_max =
+                RENEW_EVERY.min(self.patience.wait.saturating_sub(PAUSE) * QUEUE_FACTOR);
             let queued = self.taken_at.since(agreed_at).min(queued_max);
             let until = agreed_at + queued + patience;
             if now >= until {
-                self.patience = RENEW_EVERY.min(patience * 2);
-                self.calm_since = now;
+                self.patience.on_late(patience);
             } else if self.liar.is_none() {
                 return Some(until);
             }

@@ -222,7 +222,7 @@ fn a_source_that_lies_is_replaced_at_once_and_a_silent_one_after_two_round_trips
 #[test]
 fn quick_small_bodies_do_not_make_it_fetch_each_long_one_twice() {
     let mut follower = Follower::current();
-    follower.tail.patience = ONE_WAY * 16;
+    follower.tail.patience.wait = ONE_WAY * 16;
     for decree in 1..=300 {
         for node in follower.others {
             follower.gets_digest(node, decree);
@@ -239,7 +239,7 @@ fn quick_small_bodies_do_not_make_it_fetch_each_long_one_twice() {
 fn a_source_may_work_off_a_queue_only_on_a_link_that_has_been_slow() {
     for (patience, expected) in [(PAUSE, 1), (ONE_WAY * 8, 20)] {
         let mut follower = Follower::current();
-        follower.tail.patience = patience;
+        follower.tail.patience.wait = patience;
         for decree in 1..=20 {
             for node in follower.others {
                 follower.gets_digest(node, decree);
@@ -517,6 +517,51 @@ fn a_liar_that_drops_the_question_again_and_again_changes_the_turns_once() {
         follower.step();
         assert!(follower.tail.sources.all().iter().eq([1, 2].map(NodeId)));
     }
+}
+
+#[test]
+fn the_failure_of_one_source_does_not_prolong_the_suspension_of_another() {
+    let (mut follower, _) = with_three_sources();
+    let (sources, start) = (&mut follower.tail.sources, follower.now);
+    let sound = sources.all();
+    sources.suspend(NodeId(1), start);
+    sources.suspend(NodeId(2), start + Duration::from_secs(9));
+    sources.choose(sound, NodeId(0), true, start + Duration::from_secs(10));
+    assert!(sources.all().iter().eq([1, 3].map(NodeId)));
+}
+
+/// The bodies of the other sources come at once, and wait behind those of the liar.
+#[test]
+fn a_source_that_sends_each_body_just_in_time_does_not_keep_the_wait_long() {
+    let (mut follower, _) = with_three_sources();
+    let liar = follower.tail.sources.of(5).unwrap();
+    let delay = ONE_WAY * 50;
+    follower.tail.patience.wait = delay * 2;
+    let is_suspended = (5..60).step_by(3).any(|first| {
+        for decree in first..first + 3 {
+            let message = follower.long_message(decree);
+            let source = follower.tail.sources.of(decree);
+            for node in [1, 2, 3].map(NodeId) {
+                let has_body = Some(node) == source && node != liar;
+                let end = if has_body { message.len() } else { 44 };
+                follower.gets(node, message[..end].into());
+            }
+        }
+        follower.now = follower.now + delay;
+        if follower.step() == "Read" {
+            return true;
+        }
+        follower.gets(liar, follower.long_message(first));
+        assert_eq!(
+            follower.step(),
+            format!("{:?}", [0, 1, 2].map(|it| first + it))
+        );
+        for (node, _) in std::mem::take(&mut follower.asked) {
+            follower.gets(node, (first + 3).to_le_bytes().into());
+        }
+        false
+    });
+    assert!(is_suspended && !follower.tail.sources.all().contains(liar));
 }
 
 #[test]

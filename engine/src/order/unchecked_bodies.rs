@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use twostep_net::pool::Body;
 
-use crate::types::{NodeId, NodeSet};
+use crate::types::{NodeId, NodeSet, Time};
 
 #[derive(Debug, Default)]
 pub(super) struct UncheckedBodies {
@@ -18,6 +18,7 @@ pub(super) struct Unchecked {
     pub bytes: Body,
     /// Whether it came with a tentative note. Then a correct sender may have to replace it.
     pub is_tentative: bool,
+    pub arrived_at: Time,
 }
 
 impl UncheckedBodies {
