@@ -313,6 +313,16 @@ pub mod host {
     }
 }
 
+/// A client gets the notice in which a crowded leader asks for this gap.
+pub fn tell_crowding(
+    client: &mut crate::client::ClientCore,
+    from: NodeId,
+    gap: Duration,
+    now: crate::types::Time,
+) {
+    client.on_crowding(from, gap, now);
+}
+
 /// Calls that still wait for room before this time end as busy.
 pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::types::Time) {
     client.bound_waiting(deadline);

@@ -6,6 +6,7 @@
 
 mod administering;
 mod collector;
+mod crowding;
 mod gullible;
 mod last_reads;
 mod numbers;
@@ -90,6 +91,8 @@ pub struct SimClient {
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
     impatience: Option<Impatience>,
+    /// Draws the notices of crowded leaders.
+    crowding: Option<Random>,
     pub reached: Reached,
     /// The first session of the present process, and that of the process of each session.
     first_session: Option<SessionId>,
@@ -209,6 +212,7 @@ impl SimClient {
         SimClient {
             load,
             impatience,
+            crowding: crowding::draw(&load, place, seed),
             ..SimClient::with_identity(configuration, first, place, identity, strategy, pool, seed)
         }
     }
@@ -275,6 +279,7 @@ impl SimClient {
             random,
             visit,
             impatience: None,
+            crowding: None,
             reached: Reached::default(),
             first_session: None,
             first_sessions: BTreeMap::new(),
@@ -446,6 +451,7 @@ impl SimClient {
             .as_ref()
             .and_then(|old| old.incoming(message));
         self.believe(now, from, renumbered.as_ref().unwrap_or(message));
+        self.hear_of_crowding(from, now);
         self.handle_ends(now);
     }
 

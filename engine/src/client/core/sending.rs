@@ -83,7 +83,7 @@ impl ClientCore {
     }
 
     /// A node says that processors limit the cluster. Only the leader can know that.
-    pub(in crate::client) fn on_crowding(&mut self, from: NodeId, gap: Duration, now: Time) {
+    pub(crate) fn on_crowding(&mut self, from: NodeId, gap: Duration, now: Time) {
         if from == self.leader() {
             self.pacer.on_crowding(gap, now);
         }

@@ -62,7 +62,7 @@ impl Host {
         links.flush();
     }
 
-    /// Simulated nodes have no processor to ask about.
+    /// Simulated nodes have no processor to ask about, so the simulator draws their notices.
     fn watch_crowd(&mut self, links: &mut impl Links, now: Time) {
         let route = || {
             self.machine
