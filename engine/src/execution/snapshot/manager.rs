@@ -138,6 +138,8 @@ impl SnapshotManager {
             // The node executes this decree again after a restart.
             return;
         }
+        // The executor has made this image again, because an installation has replaced its state.
+        self.imaging.take_if(|old| old.image.decree() == decree);
         let opening = self.opening;
         // A learner that lags and skips images would never read one whose certificate it has.
         let awaited = self.awaited.front().map(|it| it.snapshot.decree);
@@ -484,6 +486,7 @@ impl SnapshotManager {
         });
         match sealed.and_then(|()| self.source(decree, "loading")) {
             Ok(source) => {
+                self.drop_images_after(decree);
                 let certificate = Box::new(certificate);
                 self.report(SnapshotOutcome::Held(certificate.clone()));
                 self.outcomes
@@ -498,6 +501,15 @@ impl SnapshotManager {
                 }
                 self.report(SnapshotOutcome::NotInstalled { decree });
             }
+        }
+    }
+
+    /// These images show a state that has diverged. The replica would take their roots for those of the
+    /// decrees that it executes again.
+    fn drop_images_after(&mut self, decree: Decree) {
+        self.waiting.retain(|image| image.decree() <= decree);
+        if let Some(old) = self.imaging.take_if(|old| old.image.decree() > decree) {
+            self.store.remove(old.image.decree());
         }
     }
 

@@ -8,7 +8,7 @@ use crate::configuration::{Admission, Configuration, Limits};
 use crate::disk::memory::MemoryFolder;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::certificate_file::certified;
-use crate::execution::snapshot::{SnapshotManager, SnapshotManagerOutcome, chunk_bytes};
+use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome, chunk_bytes};
 use crate::machine::{SnapshotOutcome, SnapshotTask};
 use crate::message::batch::Batch;
 use crate::message::{Snapshot, SnapshotCertificate, SnapshotSignature};
@@ -144,6 +144,57 @@ fn certify(decree: Decree, results: Digest, root: Digest) -> SnapshotTask {
         signatures: vec![voice(0), voice(2)],
     };
     SnapshotTask::Certified(Box::new(certificate))
+}
+
+/// The image after `last` empty decrees, of a store with one key that has this value.
+fn image_of(configuration: &Configuration, value: &[u8], last: u64) -> Image {
+    let mut store = KeyValue::new();
+    run(&mut store, &Operation::Put { key: b"key", value });
+    let mut executor = Executor::new(configuration, store);
+    let noop = Batch::noop(&configuration.scope());
+    for decree in 1..=last {
+        executor.execute(Decree(decree), &noop);
+    }
+    executor.take_image().expect("a multiple of S")
+}
+
+/// Reads all images, and returns their roots.
+fn roots(manager: &mut SnapshotManager) -> Vec<Digest> {
+    while manager.has_work() {
+        manager.work();
+    }
+    let root = |outcome| match outcome {
+        SnapshotManagerOutcome::Report(SnapshotOutcome::Imaged { root, .. }) => Some(root),
+        _ => None,
+    };
+    Vec::from_iter(std::iter::from_fn(|| manager.outcome()).filter_map(root))
+}
+
+#[test]
+fn an_installation_ends_the_images_of_the_state_that_it_replaces() {
+    let configuration = configuration();
+    let mut manager = manager(&with_a_snapshot(&configuration).0, &configuration);
+    let (certificate, _) = manager.newest().expect("certified");
+    manager.image(image_of(&configuration, b"corrupt", 8));
+    manager.work();
+    manager.image(image_of(&configuration, b"corrupt", 12));
+    manager.perform(SnapshotTask::Receive(Box::new(certificate)));
+    manager.perform(SnapshotTask::Install { decree: Decree(4) });
+    assert_eq!(roots(&mut manager), []);
+}
+
+/// A slow executor may send the first image after the installation has begun.
+#[test]
+fn a_second_image_of_a_decree_replaces_the_one_that_is_being_read() {
+    let configuration = configuration();
+    let [mut repaired, mut sound] = [(); 2].map(|()| manager(&MemoryFolder::new(), &configuration));
+    repaired.image(image_of(&configuration, b"corrupt", 8));
+    repaired.work();
+    repaired.image(image_of(&configuration, b"right", 8));
+    sound.image(image_of(&configuration, b"right", 8));
+    let expected = roots(&mut sound);
+    assert_eq!(expected.len(), 1);
+    assert_eq!(roots(&mut repaired), expected);
 }
 
 /// A learner needs certified snapshots to prune its journal.
