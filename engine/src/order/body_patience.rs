@@ -39,7 +39,7 @@ impl BodyPatience {
         }
     }
 
-    /// The follower has waited this long for a body in vain.
+    /// Doubles the wait, because a source has sent no body within `waited`.
     pub fn on_late(&mut self, waited: Duration) {
         self.wait = RENEW_EVERY.min(waited * 2);
         self.quick_since.clear();

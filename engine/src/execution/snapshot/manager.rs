@@ -504,8 +504,8 @@ impl SnapshotManager {
         }
     }
 
-    /// These images show a state that has diverged. The replica would take their roots for those of the
-    /// decrees that it executes again.
+    /// Drops the images of a state that has diverged. Otherwise the replica would sign their roots when it
+    /// executes these decrees again.
     fn drop_images_after(&mut self, decree: Decree) {
         self.waiting.retain(|image| image.decree() <= decree);
         if let Some(old) = self.imaging.take_if(|old| old.image.decree() > decree) {

@@ -1,5 +1,5 @@
 //! Notices of crowded leaders (protocol.md section 3). A simulated node has no processor to watch, so
-//! the client draws them. They come from any node, and ask for any gap, as those of a liar may.
+//! the client draws them. Any node may send one, and ask for a gap of up to two retry intervals.
 
 use twostep_engine::__private::tell_crowding;
 use twostep_engine::types::{NodeId, Time};
