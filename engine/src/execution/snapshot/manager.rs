@@ -28,6 +28,7 @@ use crate::message::{SignedSnapshot, SnapshotCertificate};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest, NodeId};
 
+mod installing;
 mod loading;
 
 /// The most certificates that wait for an image of this node.
@@ -58,6 +59,10 @@ pub struct SnapshotManager {
     receiving: Option<Receiving>,
     /// Whether that transfer is one of an earlier run, for which the replica has not asked again.
     is_left_over: bool,
+    /// How many snapshots the manager has passed to the executor.
+    installations: u64,
+    /// The decree of the last one.
+    installed: Decree,
     outcomes: VecDeque<SnapshotManagerOutcome>,
     /// Why the store has something that is not damaged, and yet of no use to this node.
     unreadable: Option<io::Error>,
@@ -113,6 +118,8 @@ impl SnapshotManager {
             awaited: VecDeque::new(),
             receiving: None,
             is_left_over: true,
+            installations: 0,
+            installed: Decree::NONE,
             outcomes: VecDeque::new(),
             unreadable: None,
             attempted: Decree::NONE,
@@ -138,8 +145,6 @@ impl SnapshotManager {
             // The node executes this decree again after a restart.
             return;
         }
-        // The executor has made this image again, because an installation has replaced its state.
-        self.imaging.take_if(|old| old.image.decree() == decree);
         let opening = self.opening;
         // A learner that lags and skips images would never read one whose certificate it has.
         let awaited = self.awaited.front().map(|it| it.snapshot.decree);
@@ -401,118 +406,6 @@ impl SnapshotManager {
         });
     }
 
-    fn receive(&mut self, certificate: SnapshotCertificate) {
-        let snapshot = certificate.snapshot;
-        let decree = snapshot.decree;
-        let same = |receiving: &Receiving| receiving.certificate.snapshot == snapshot;
-        self.is_left_over = false;
-        if self.receiving.as_ref().is_some_and(same) {
-            return self.report_receiving();
-        }
-        if let Some(other) = self.receiving.take() {
-            self.store.remove(other.decree());
-        }
-        self.imaging
-            .take_if(|imaging| imaging.image.decree() == decree);
-        self.waiting.retain(|image| image.decree() != decree);
-        let own = self.find(decree).filter(|kept| kept.root == snapshot.root);
-        let manifest = own.map(|own| own.manifest.clone());
-        if manifest.is_none() {
-            self.remove(decree);
-            if self
-                .store
-                .begin(decree, &encode(&certificate, self.is_signed))
-                .is_err()
-            {
-                return self.report(SnapshotOutcome::NotInstalled { decree });
-            }
-        }
-        self.receiving = Some(Receiving {
-            certificate,
-            held: vec![true; manifest.as_ref().map_or(0, Manifest::len)],
-            manifest,
-        });
-        self.report_receiving();
-    }
-
-    fn on_piece(&mut self, from: NodeId, decree: Decree, place: u32, bytes: &Body) {
-        let receiving = self.receiving.as_mut();
-        let Some(receiving) = receiving.filter(|receiving| receiving.decree() == decree) else {
-            return;
-        };
-        // A copy of a held piece may be damaged, and must not replace it.
-        let held = receiving.holds(place);
-        let good = held || receiving.accept(&self.scope, place, bytes);
-        if good && !held && place > 0 {
-            let chunks = receiving.held.iter().filter(|held| **held).count();
-            if let Some(share) = manifest::per_cent(chunks, receiving.held.len()) {
-                info!("fetching the snapshot after decree {decree}: {share} %");
-            }
-        }
-        if good && !held && self.put(decree, place, bytes).is_err() {
-            self.receiving = None;
-            self.store.remove(decree);
-            return self.report(SnapshotOutcome::NotInstalled { decree });
-        }
-        if good && place == 0 {
-            return self.report_receiving();
-        }
-        self.report(SnapshotOutcome::Kept {
-            from,
-            decree,
-            place,
-            good,
-        });
-    }
-
-    /// Seals the received snapshot and passes it to the executor.
-    fn install(&mut self, decree: Decree) {
-        let complete =
-            |receiving: &mut Receiving| receiving.decree() == decree && receiving.is_complete();
-        let Some(receiving) = self.receiving.take_if(complete) else {
-            return self.report(SnapshotOutcome::NotInstalled { decree });
-        };
-        let certificate = receiving.certificate;
-        let was_held = self.newest_decree() == Some(decree);
-        let sealed = self
-            .store
-            .seal(decree, &encode(&certificate, self.is_signed));
-        self.kept.retain(|kept| kept.decree != decree);
-        self.insert(KeptSnapshot {
-            decree,
-            root: certificate.snapshot.root,
-            manifest: receiving.manifest.expect("the snapshot is complete"),
-            certificate: Some(certificate.clone()),
-        });
-        match sealed.and_then(|()| self.source(decree, "loading")) {
-            Ok(source) => {
-                self.drop_images_after(decree);
-                let certificate = Box::new(certificate);
-                self.report(SnapshotOutcome::Held(certificate.clone()));
-                self.outcomes
-                    .push_back(SnapshotManagerOutcome::Install(certificate, source));
-                self.forget_uncertified();
-            }
-            Err(_) => {
-                if was_held {
-                    self.set_aside(decree);
-                } else {
-                    self.remove(decree);
-                }
-                self.report(SnapshotOutcome::NotInstalled { decree });
-            }
-        }
-    }
-
-    /// Drops the images of a state that has diverged. Otherwise the replica would sign their roots when it
-    /// executes these decrees again.
-    fn drop_images_after(&mut self, decree: Decree) {
-        self.waiting.retain(|image| image.decree() <= decree);
-        if let Some(old) = self.imaging.take_if(|old| old.image.decree() > decree) {
-            self.store.remove(old.image.decree());
-        }
-    }
-
     /// The chunks of a complete snapshot. Each is checked when it is read.
     fn source(
         &mut self,
@@ -568,12 +461,6 @@ impl SnapshotManager {
         self.kept.retain(|kept| kept.decree != decree);
         self.receiving
             .take_if(|receiving| receiving.decree() == decree);
-    }
-
-    fn report_receiving(&mut self) {
-        if let Some(receiving) = &self.receiving {
-            self.report(receiving.outcome());
-        }
     }
 
     fn report(&mut self, outcome: SnapshotOutcome) {

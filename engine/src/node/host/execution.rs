@@ -26,7 +26,7 @@ use twostep_net::{Idle, WakeUp, pin, queue};
 use twostep_protocol::__private::{Allowances, Usage};
 
 use super::outcome::{ExecutionOutcome, Spare};
-use super::snapshots::{Install, SnapshotWork};
+use super::snapshots::{ImageSender, Install};
 use super::tasks::{DigestSource, ReportPlace, State, Task};
 pub use super::tasks::{ExecutionReport, NodeExecutor};
 use crate::configuration::Configuration;
@@ -89,7 +89,7 @@ pub(super) struct DedicatedThread {
 impl Execution {
     pub(super) fn start(
         executor: NodeExecutor,
-        images: queue::Sender<SnapshotWork>,
+        images: ImageSender,
         dedicated: Option<DedicatedThread>,
         digest_source: DigestSource,
         loop_waker: WakeUp,
@@ -170,7 +170,7 @@ impl Execution {
         &mut self,
         configuration: &Arc<Configuration>,
         verifier: Arc<RequestVerifier>,
-        images: queue::Sender<SnapshotWork>,
+        images: ImageSender,
     ) {
         self.stale = self.open.len();
         self.questions = 0;

@@ -43,8 +43,11 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 const NICENESS: i32 = 5;
 
 #[derive(Debug)]
-pub(crate) enum SnapshotWork {
-    Image(Box<Image>),
+enum SnapshotWork {
+    Image {
+        image: Box<Image>,
+        installations: u64,
+    },
     Task(SnapshotTask),
     Archive(ArchiveTask),
 }
@@ -58,6 +61,28 @@ enum WorkOutcome {
 pub(crate) struct Install {
     certificate: Box<SnapshotCertificate>,
     source: Box<dyn ChunkSource + Send>,
+}
+
+/// The execution's end of the queue to the thread.
+pub(crate) struct ImageSender {
+    work: queue::Sender<SnapshotWork>,
+    /// How many of the thread's installations the executor has ended.
+    installations: u64,
+}
+
+impl ImageSender {
+    /// If the queue is full, this learner signs no snapshot of this state.
+    pub fn send(&self, image: Image) {
+        let _ = self.work.send(SnapshotWork::Image {
+            image: Box::new(image),
+            installations: self.installations,
+        });
+    }
+
+    /// The executor has ended an installation, with or without success.
+    pub fn count_installation(&mut self) {
+        self.installations += 1;
+    }
 }
 
 /// What the thread sends to the loop that runs the replica.
@@ -124,8 +149,11 @@ impl Snapshots {
     }
 
     /// The queue for the images of the execution.
-    pub fn images(&self) -> queue::Sender<SnapshotWork> {
-        self.work.clone()
+    pub fn images(&self) -> ImageSender {
+        ImageSender {
+            work: self.work.clone(),
+            installations: 0,
+        }
     }
 
     pub fn read_archive(&mut self, task: ArchiveTask) {
@@ -282,7 +310,10 @@ impl Task for SnapshotsTask {
             self.read_archive(task);
         } else {
             match self.next_work() {
-                Some(SnapshotWork::Image(image)) => self.manager.image(*image),
+                Some(SnapshotWork::Image {
+                    image,
+                    installations,
+                }) => self.manager.image_after(installations, *image),
                 Some(SnapshotWork::Task(task)) => self.manager.perform(task),
                 _ if rests_until.is_none() && self.may_image() => {
                     self.manager.work();

@@ -7,7 +7,7 @@ use std::time::Instant;
 use twostep_net::{WakeUp, queue};
 
 use super::outcome::{ExecutionOutcome, Spare};
-use super::snapshots::{Install, SnapshotWork};
+use super::snapshots::{ImageSender, Install};
 use crate::configuration::Configuration;
 use crate::disk::lock;
 use crate::execution::executor::Executor;
@@ -55,16 +55,12 @@ pub(super) enum Task {
     },
     /// Takes an image of the state with which the epoch begins.
     ImageBase,
-    Enter(
-        Arc<Configuration>,
-        Arc<RequestVerifier>,
-        queue::Sender<SnapshotWork>,
-    ),
+    Enter(Arc<Configuration>, Arc<RequestVerifier>, ImageSender),
 }
 
 pub(super) struct State {
     pub executor: NodeExecutor,
-    images: queue::Sender<SnapshotWork>,
+    images: ImageSender,
     digest_source: DigestSource,
     digester: Option<Worker>,
     spares: queue::Receiver<Spare>,
@@ -102,7 +98,7 @@ impl ReportPlace {
 impl State {
     pub fn new(
         executor: NodeExecutor,
-        images: queue::Sender<SnapshotWork>,
+        images: ImageSender,
         digest_source: DigestSource,
         spares: queue::Receiver<Spare>,
         report: ReportPlace,
@@ -119,8 +115,7 @@ impl State {
 
     pub fn hand_over_image(&mut self) {
         if let Some(image) = self.executor.take_image() {
-            // If the queue is full, this learner signs no snapshot of this state.
-            let _ = self.images.send(SnapshotWork::Image(Box::new(image)));
+            self.images.send(image);
         }
     }
 
@@ -155,7 +150,9 @@ impl State {
                 return ExecutionOutcome::of(executor.answer(&question).as_ref());
             }
             Task::Install(install) => {
-                if let Some(outcome) = install.install(executor) {
+                let outcome = install.install(executor);
+                self.images.count_installation();
+                if let Some(outcome) = outcome {
                     return ExecutionOutcome::Snapshot(outcome, Some(executor.epoch_decision()));
                 }
             }

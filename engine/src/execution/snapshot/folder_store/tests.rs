@@ -183,18 +183,17 @@ fn an_installation_ends_the_images_of_the_state_that_it_replaces() {
     assert_eq!(roots(&mut manager), []);
 }
 
-/// A slow executor may send the first image after the installation has begun.
 #[test]
-fn a_second_image_of_a_decree_replaces_the_one_that_is_being_read() {
+fn an_image_of_the_old_state_that_arrives_during_an_installation_gets_no_root() {
     let configuration = configuration();
-    let [mut repaired, mut sound] = [(); 2].map(|()| manager(&MemoryFolder::new(), &configuration));
-    repaired.image(image_of(&configuration, b"corrupt", 8));
-    repaired.work();
-    repaired.image(image_of(&configuration, b"right", 8));
-    sound.image(image_of(&configuration, b"right", 8));
-    let expected = roots(&mut sound);
-    assert_eq!(expected.len(), 1);
-    assert_eq!(roots(&mut repaired), expected);
+    let mut manager = manager(&with_a_snapshot(&configuration).0, &configuration);
+    let (certificate, _) = manager.newest().expect("certified");
+    manager.perform(SnapshotTask::Receive(Box::new(certificate)));
+    manager.perform(SnapshotTask::Install { decree: Decree(4) });
+    manager.image_after(0, image_of(&configuration, b"corrupt", 8));
+    assert_eq!(roots(&mut manager), []);
+    manager.image_after(1, image_of(&configuration, b"right", 8));
+    assert_eq!(roots(&mut manager).len(), 1);
 }
 
 /// A learner needs certified snapshots to prune its journal.
