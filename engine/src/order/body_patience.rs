@@ -39,7 +39,7 @@ impl BodyPatience {
         }
     }
 
-    /// Doubles the wait, because a source has sent no body within `waited`.
+    /// A source has sent no body within `waited`. The next one gets twice as long, up to [`RENEW_EVERY`].
     pub fn on_late(&mut self, waited: Duration) {
         self.wait = RENEW_EVERY.min(waited * 2);
         self.quick_since.clear();
