@@ -145,6 +145,10 @@ impl SnapshotManager {
             // The node executes this decree again after a restart.
             return;
         }
+        if !self.is_left_over && self.receiving.as_ref().map(Receiving::decree) == Some(decree) {
+            // The image would overwrite the pieces that this node has received.
+            return;
+        }
         let opening = self.opening;
         // A learner that lags and skips images would never read one whose certificate it has.
         let awaited = self.awaited.front().map(|it| it.snapshot.decree);

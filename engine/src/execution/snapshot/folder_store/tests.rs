@@ -196,6 +196,48 @@ fn an_image_of_the_old_state_that_arrives_during_an_installation_gets_no_root() 
     assert_eq!(roots(&mut manager).len(), 1);
 }
 
+#[test]
+fn a_late_image_leaves_the_transfer_of_its_decree_alone() {
+    let configuration = configuration();
+    let mut source = manager(&with_a_snapshot(&configuration).0, &configuration);
+    let (certificate, _) = source.newest().expect("certified");
+    let mut diverged = manager(&MemoryFolder::new(), &configuration);
+    diverged.perform(SnapshotTask::Receive(Box::new(certificate)));
+    diverged.image(image_of(&configuration, b"corrupt", 4));
+    assert_eq!(roots(&mut diverged), []);
+    diverged.perform(SnapshotTask::Keep {
+        from: NodeId(0),
+        decree: Decree(4),
+        place: 0,
+        bytes: Body::from_vec(b"no manifest".to_vec()),
+    });
+    assert!(matches!(
+        diverged.outcome(),
+        Some(SnapshotManagerOutcome::Report(SnapshotOutcome::Kept {
+            good: false,
+            ..
+        }))
+    ));
+}
+
+#[test]
+fn a_repaired_learner_keeps_a_certificate_that_arrives_before_its_new_image() {
+    let configuration = configuration();
+    let mut sound = manager(&MemoryFolder::new(), &configuration);
+    sound.image(image_of(&configuration, b"right", 8));
+    let root = roots(&mut sound)[0];
+    let mut repaired = manager(&with_a_snapshot(&configuration).0, &configuration);
+    let (certificate, _) = repaired.newest().expect("certified");
+    repaired.image(image_of(&configuration, b"corrupt", 8));
+    assert_ne!(roots(&mut repaired), [root]);
+    repaired.perform(SnapshotTask::Receive(Box::new(certificate)));
+    repaired.perform(SnapshotTask::Install { decree: Decree(4) });
+    repaired.perform(certify(Decree(8), Digest::ZERO, root));
+    repaired.image(image_of(&configuration, b"right", 8));
+    assert_eq!(roots(&mut repaired), [root]);
+    assert_eq!(repaired.newest_decree(), Some(Decree(8)));
+}
+
 /// A learner needs certified snapshots to prune its journal.
 #[test]
 fn a_learner_that_stays_behind_still_gets_new_snapshots() {

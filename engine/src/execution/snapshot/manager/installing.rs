@@ -18,15 +18,15 @@ impl SnapshotManager {
         let decree = snapshot.decree;
         let same = |receiving: &Receiving| receiving.certificate.snapshot == snapshot;
         self.is_left_over = false;
+        self.imaging
+            .take_if(|imaging| imaging.image.decree() == decree);
+        self.waiting.retain(|image| image.decree() != decree);
         if self.receiving.as_ref().is_some_and(same) {
             return self.report_receiving();
         }
         if let Some(other) = self.receiving.take() {
             self.store.remove(other.decree());
         }
-        self.imaging
-            .take_if(|imaging| imaging.image.decree() == decree);
-        self.waiting.retain(|image| image.decree() != decree);
         let own = self.find(decree).filter(|kept| kept.root == snapshot.root);
         let manifest = own.map(|own| own.manifest.clone());
         if manifest.is_none() {
@@ -118,8 +118,8 @@ impl SnapshotManager {
         }
     }
 
-    /// Takes an image that the executor made after it had ended this many of the manager's installations.
-    /// A slow executor still makes images of its old state after the manager has begun another one.
+    /// Takes an image that the executor made after this many installations. If the manager has begun
+    /// another one since, it drops the image, as that installation has dropped those above its decree.
     pub(crate) fn image_after(&mut self, installations: u64, image: Image) {
         if installations == self.installations || image.decree() <= self.installed {
             self.image(image);
@@ -127,11 +127,16 @@ impl SnapshotManager {
     }
 
     /// Drops the images of a state that has diverged. Otherwise the replica would sign their roots when it
-    /// executes these decrees again.
+    /// executes these decrees again, and a finished one would displace the certificate of its decree.
     fn drop_images_after(&mut self, decree: Decree) {
         self.waiting.retain(|image| image.decree() <= decree);
         if let Some(old) = self.imaging.take_if(|old| old.image.decree() > decree) {
             self.store.remove(old.image.decree());
+        }
+        let uncertified = self.kept.iter().filter(|kept| !kept.is_certified());
+        let finished = uncertified.map(|kept| kept.decree);
+        for old in Vec::from_iter(finished.filter(|old| *old > decree)) {
+            self.remove(old);
         }
     }
 
