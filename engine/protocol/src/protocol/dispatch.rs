@@ -104,9 +104,11 @@ impl SubProtocols {
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
         // Signatures cost most, so this node checks a bounded number of each peer. In mode `crash`
-        // it checks none.
+        // it checks none. Repeats of a snapshot's offer queue up behind its chunks, and need no check.
         let (signatures, now) = (message.signatures(), turn.now);
-        let is_costly = signatures > 0 && !turn.member.crash_only();
+        let is_known = matches!(&message, Message::SnapshotCertificate(certificate)
+            if self.transfer.snapshots.knows(certificate));
+        let is_costly = signatures > 0 && !is_known && !turn.member.crash_only();
         if is_costly && !turn.peers.may_check(from, signatures, now) {
             return Err(Refusal::Share);
         }

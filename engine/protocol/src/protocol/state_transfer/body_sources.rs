@@ -128,6 +128,7 @@ impl BodySources {
                 .is_distant()
                 .then(|| (BURST_MAX, self.round_trip / BURSTS)),
             timeout: self.timeout(turn.member.t0()),
+            first_patience: Duration::ZERO,
             longest: self.longest as u64,
         }
     }

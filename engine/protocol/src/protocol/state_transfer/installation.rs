@@ -13,7 +13,7 @@ use crate::protocol::ordering::learner::Learner;
 use crate::protocol::peers::chunk_rate;
 use crate::protocol::state_transfer::StateTransfer;
 use crate::protocol::state_transfer::snapshots::Snapshots;
-use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
+use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer, assumed_time};
 use crate::protocol::turn::Turn;
 use crate::snapshot::chunk_bytes;
 use crate::types::{Decree, NodeId, NodeSet, Time};
@@ -98,10 +98,12 @@ impl Snapshots {
         let task = SnapshotTask::Receive(Box::new(certificate.clone()));
         turn.ask(Question::Snapshot(task));
         let mut transfer = Transfer::new(certificate, holders, turn.now);
-        if let Some(earlier) = &self.transfer {
-            transfer.began = earlier.began;
-        }
         let bytes = chunk_bytes(turn.member.configuration.limits());
+        match &self.transfer {
+            Some(earlier) => transfer.began = earlier.began,
+            // If each transfer waited this long, a liar could withhold a chunk until the next snapshot.
+            None => transfer.first_patience = assumed_time(bytes),
+        }
         transfer.rate = Some(chunk_rate(bytes, turn.member.interval()));
         self.transfer = Some(transfer);
     }

@@ -119,6 +119,11 @@ impl Snapshots {
             .map(Transfer::decree)
     }
 
+    /// Whether this is the newest certificate, whose signatures this node does not check again.
+    pub fn knows(&self, certificate: &SnapshotCertificate) -> bool {
+        self.certification.newest() == Some(certificate)
+    }
+
     pub fn checked(&self) -> SignatureCounts {
         self.certification.checked()
     }

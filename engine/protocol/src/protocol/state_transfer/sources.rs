@@ -30,9 +30,8 @@ use crate::types::{NodeId, NodeSet, Time, earlier};
 pub(super) struct Sources {
     sources: BTreeMap<NodeId, Source>,
     turn: usize,
-    /// Those of the newest allowance.
+    /// That of the newest allowance.
     timeout: Duration,
-    longest: u64,
     due_at: Option<Time>,
     pings: NodeSet,
 }
@@ -56,7 +55,6 @@ impl Sources {
         now: Time,
     ) -> Vec<Request> {
         self.timeout = allowance.timeout;
-        self.longest = allowance.longest;
         self.due_at = None;
         for node in nodes.iter() {
             self.sources.entry(node).or_default();
@@ -80,7 +78,7 @@ impl Sources {
             let fastest = prompt.iter().find(|(_, node)| holders.contains(*node));
             let fastest = fastest.map(|(patience, _)| *patience);
             let candidates = holders.minus(holders.minus(free));
-            let Some(node) = self.choose(piece, nodes, candidates, fastest, now) else {
+            let Some(node) = self.choose(piece, nodes, candidates, fastest, allowance, now) else {
                 continue;
             };
             requests.push(Request {
@@ -96,8 +94,7 @@ impl Sources {
             }
         }
         let sources = self.sources.values();
-        let times =
-            sources.flat_map(|source| source.timers(self.timeout, !requests.is_empty(), now));
+        let times = sources.flat_map(|source| source.timers(allowance, !requests.is_empty(), now));
         self.due_at = earlier(self.due_at, times.filter(|at| *at > now).min());
         requests
     }
@@ -156,6 +153,7 @@ impl Sources {
         nodes: NodeSet,
         candidates: NodeSet,
         fastest: Option<Duration>,
+        allowance: &Allowance,
         now: Time,
     ) -> Option<NodeId> {
         let in_turn = |(place, _): &(usize, NodeId)| *place >= self.turn;
@@ -172,8 +170,9 @@ impl Sources {
             // Otherwise nodes that lack the piece, and are asked again and again, would hold up its holder.
             let others = self.sources.values();
             let others = others.filter(|it| it.owes(piece) && !it.has_lost_since(source, piece));
-            let patience = source.patience(self.timeout, others.clone().count());
-            let mut awaited = others.map(|it| source.awaits(it, piece, patience, self.longest));
+            let patience = source.patience(allowance, others.clone().count());
+            let mut awaited =
+                others.map(|it| source.awaits(it, piece, patience, allowance.longest));
             let rests_until = if is_slow { source.rests_until() } else { now };
             let Some(until) = awaited.try_fold(rests_until, |until, it| Some(until.max(it?)))
             else {
@@ -206,6 +205,7 @@ mod tests {
             window: 1..=4,
             rate: None,
             timeout: MS * 10,
+            first_patience: Duration::ZERO,
             longest: 1,
         };
         let mut sources = Sources::default();
@@ -234,6 +234,7 @@ mod tests {
             window: least..=64,
             rate: None,
             timeout: MS * 1000,
+            first_patience: Duration::ZERO,
             longest: 1,
         }
     }

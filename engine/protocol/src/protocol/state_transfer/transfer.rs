@@ -30,6 +30,14 @@ const WINDOW_MAX: usize = 8;
 /// old one. In T0.
 pub const STALLED_T0: u32 = 2;
 
+/// The rate that a learner assumes for a chunk until it has measured a source. Bytes per second.
+const ASSUMED_RATE: u64 = 500_000;
+
+/// How long a chunk of this length takes at [`ASSUMED_RATE`].
+pub(super) fn assumed_time(chunk_bytes: usize) -> Duration {
+    Duration::from_micros(chunk_bytes as u64 * 1_000_000 / ASSUMED_RATE)
+}
+
 /// A snapshot that other learners offered in answer to a pull.
 pub struct Offer {
     pub certificate: SnapshotCertificate,
@@ -53,6 +61,8 @@ pub struct Transfer {
     pub(super) sources: Sources,
     /// How many chunks a holder serves in which time.
     pub(super) rate: Option<(usize, Duration)>,
+    /// How long a source that has sent no full chunk leaves a chunk to another one.
+    pub(super) first_patience: Duration,
     /// The pieces that the host checks and stores, with their senders.
     storing: BTreeSet<(u32, NodeId)>,
     holders: NodeSet,
@@ -76,6 +86,7 @@ impl Transfer {
             next: 0,
             sources: Sources::default(),
             rate: None,
+            first_patience: Duration::ZERO,
             storing: BTreeSet::new(),
             holders,
             newer: BTreeMap::new(),
@@ -169,7 +180,10 @@ impl Transfer {
 
     /// Returns whether this node was asked for the piece.
     pub(super) fn on_answer(&mut self, from: NodeId, place: u32, now: Time) -> bool {
-        self.sources.on_answer(from, place.into(), 1, now)
+        // The manifest and the last chunk may be short, so they do not show how long a chunk takes.
+        let chunks = self.held.as_ref().map_or(0, Vec::len);
+        let length = u64::from((1..chunks).contains(&(place as usize)));
+        self.sources.on_answer(from, place.into(), length, now)
     }
 
     /// Returns whether the host should check the piece. A copy that it checks already may be wrong.
@@ -204,11 +218,15 @@ impl Transfer {
         t0: Duration,
     ) -> Vec<(NodeId, u32)> {
         let allowance = Allowance {
-            // Chunks are equally long.
+            // Full chunks are equally long.
             longest: 1,
             window: 1..=WINDOW_MAX,
             rate: self.rate,
             timeout: t0,
+            first_patience: match self.held {
+                Some(_) => self.first_patience,
+                None => Duration::ZERO,
+            },
         };
         self.asked_at = now;
         let holders = self.holders;

@@ -31,6 +31,8 @@ pub(in crate::protocol::state_transfer) struct Allowance {
     pub rate: Option<(usize, Duration)>,
     /// The shortest time after which a request is overdue.
     pub timeout: Duration,
+    /// The least time for which a source that is not measured leaves a piece to another one.
+    pub first_patience: Duration,
     /// The length of the longest piece so far, in the unit of [`Source::on_answer`].
     pub longest: u64,
 }
@@ -112,12 +114,12 @@ impl Source {
     }
 
     /// How long it leaves a piece to other sources, if this many owe it.
-    pub fn patience(&self, timeout: Duration, owing: usize) -> Duration {
+    pub fn patience(&self, allowance: &Allowance, owing: usize) -> Duration {
         // Until it has answered, nothing shows that it is faster. If several sources are slow with the
         // same piece, the learner's own link is probably the cause.
         let doublings = 2 * (owing.clamp(1, 3) - 1);
-        let unmeasured = timeout * (1 << doublings);
-        let least = timeout / PATIENCES_PER_TIMEOUT_MAX;
+        let unmeasured = (allowance.timeout * (1 << doublings)).max(allowance.first_patience);
+        let least = allowance.timeout / PATIENCES_PER_TIMEOUT_MAX;
         self.delay
             .map_or(unmeasured, |delay| least.max(delay * 3 / 2))
     }
@@ -164,14 +166,14 @@ impl Source {
     /// When it may get room or a ping, or take over one of the requests that were just made.
     pub fn timers(
         &self,
-        timeout: Duration,
+        allowance: &Allowance,
         has_asked: bool,
         now: Time,
     ) -> impl Iterator<Item = Time> {
-        let overdue_at = self.oldest().map(|at| at + self.timeout(timeout));
+        let overdue_at = self.oldest().map(|at| at + self.timeout(allowance.timeout));
         [
             overdue_at.map(|at| at.max(self.pings_from)),
-            has_asked.then(|| now + self.patience(timeout, 1)),
+            has_asked.then(|| now + self.patience(allowance, 1)),
             self.recent.front().copied(),
             Some(self.barred_until),
         ]
@@ -223,11 +225,12 @@ impl Source {
         self.lose(self.timeout(timeout), pinged_at);
     }
 
-    /// Returns whether it was asked for the piece.
+    /// Returns whether it was asked for the piece. An answer of length 0 does not measure it.
     pub fn on_answer(&mut self, piece: u64, length: u64, timeout: Duration, now: Time) -> bool {
         self.delivered += length * u64::from(self.was_asked(piece));
         match (self.lost.remove(&piece), self.open.remove(&piece)) {
             (None, None) => return false,
+            (Some(_), None) | (None, Some(_)) if length == 0 => {}
             (Some(asked), None) | (None, Some(asked)) => self.measure(asked, timeout, now),
             // It may answer either request (Karn's rule). A second copy would answer the later one.
             (Some(_), Some(asked)) => {

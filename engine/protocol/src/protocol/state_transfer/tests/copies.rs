@@ -144,6 +144,37 @@ fn a_learner_receives_each_chunk_about_once() {
     }
 }
 
+/// The manifest and a short last chunk come quickly, and say nothing about the time for a full chunk.
+#[test]
+fn a_learner_receives_a_snapshot_of_few_chunks_about_once() {
+    let sizes = [(1, 135_000), (1, 1 << 20), (2, 1000), (3, 1000), (4, 1000)];
+    let mut excessive = Vec::new();
+    for (chunks, last_chunk_bytes) in sizes {
+        for mbit in MBITS {
+            let mut scene = on_link(REGION, mbit, 100);
+            scene.world.last_chunk_bytes = last_chunk_bytes;
+            scene.lose_state([256; 2], chunks);
+            scene.run(|world| world.is_installed);
+            assert!(scene.world.is_installed);
+            let needed = ((chunks - 1) << 20) + last_chunk_bytes;
+            let copies = scene.world.received_bytes as f64 / needed as f64;
+            if copies > COPIES_MAX {
+                excessive.push(format!("{needed} bytes, {mbit} Mbit/s: {copies:.2}"));
+            }
+        }
+    }
+    assert!(excessive.is_empty(), "{excessive:#?}");
+}
+
+#[test]
+fn the_crashed_source_of_the_only_chunk_costs_about_two_seconds() {
+    let mut scene = Scene::new(REGION);
+    scene.world.first_source_crashes = true;
+    scene.lose_state([256; 2], 1);
+    let took = scene.run(|world| world.is_installed);
+    assert!(took <= 2200 * MS, "{took:?}");
+}
+
 #[test]
 fn a_learner_receives_each_body_above_its_snapshot_about_once() {
     let (decrees, body_bytes) = (228, 1 << 16);

@@ -88,6 +88,7 @@ pub struct Surroundings {
     receives: Option<SnapshotCertificate>,
     has_manifest: bool,
     chunks: usize,
+    pub last_chunk_bytes: usize,
     pub executed: Decree,
     pub is_installed: bool,
     pub received_bytes: usize,
@@ -99,6 +100,9 @@ pub struct Surroundings {
     pub proposes_wrong_bodies: bool,
     pub leader_ignores_pings: bool,
     pub leader_sends_no_status: bool,
+    /// Whether the node crashes that is asked for the first chunk.
+    pub first_source_crashes: bool,
+    crashed: Option<NodeId>,
 }
 
 impl Scene {
@@ -136,6 +140,7 @@ impl Scene {
             receives: None,
             has_manifest: false,
             chunks: 0,
+            last_chunk_bytes: CHUNK_BYTES_MAX,
             executed: Decree::NONE,
             is_installed: false,
             received_bytes: 0,
@@ -145,6 +150,8 @@ impl Scene {
             proposes_wrong_bodies: false,
             leader_ignores_pings: false,
             leader_sends_no_status: false,
+            first_source_crashes: false,
+            crashed: None,
         };
         let replica = Replica::new(setup).unwrap();
         let mut scene = Scene { replica, world };
@@ -339,7 +346,11 @@ impl Surroundings {
         if let Message::Fetch { decree, .. } = *message {
             self.fetched_up_to = self.fetched_up_to.max(decree);
         }
+        if matches!(message, Message::FetchChunk { place: 1, .. }) && self.first_source_crashes {
+            self.crashed.get_or_insert(node);
+        }
         match *message {
+            _ if self.crashed == Some(node) => {}
             Message::Ping { .. } if node == NodeId(0) && self.leader_ignores_pings => {}
             Message::Ping { number } => {
                 self.answer(now, 0, Due::Input(from(node, Message::Pong { number })));
@@ -369,10 +380,10 @@ impl Surroundings {
                 if self.snapshot_of(node).snapshot.decree == decree
                     && self.limits.may_serve_chunk(node, CHUNK_BYTES_MAX, now) =>
             {
-                let length = if place == 0 {
-                    self.chunks * 32
-                } else {
-                    CHUNK_BYTES_MAX
+                let length = match place as usize {
+                    0 => self.chunks * 32,
+                    last if last == self.chunks => self.last_chunk_bytes,
+                    _ => CHUNK_BYTES_MAX,
                 };
                 let bytes = Body::from_vec(vec![0]);
                 self.serve(

@@ -1,6 +1,7 @@
 //! When one source is asked for the pieces that another one owes, if the pieces differ in length.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::scene::MS;
 use crate::protocol::state_transfer::sources::{Allowance, Sources};
@@ -40,6 +41,7 @@ impl TwoSources {
             window: 64..=64,
             rate: None,
             timeout: MS * 1000,
+            first_patience: Duration::ZERO,
             longest: self.longest,
         };
         let missing = self.missing.iter().map(|piece| (*piece, nodes));
