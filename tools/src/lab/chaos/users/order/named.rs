@@ -190,10 +190,10 @@ impl Reply {
             (412, Some("gap"), Some(_)) => Some(Verdict::Gap),
             (412, Some("fenced"), None) => Some(Verdict::Fenced),
             (422, Some("reused"), Some(_)) => Some(Verdict::Reused),
-            (403 | 408 | 503 | 504, None, None) => None,
+            (403 | 408 | 503 | 504, _, None) => None,
             _ => bail!("a well-formed append got {status}: {body}"),
         };
-        if fields.reason.is_some() {
+        if matches!(status, 409 | 412 | 422) {
             call.answer = Answer::Never(Scope::Request);
         } else {
             read_response(call, *status, body)?;
@@ -220,5 +220,37 @@ impl Reply {
             (504, _) => NameAnswer::Unknown,
             _ => bail!("{request:?} of a name got {status}: {body}"),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer_of(status: u16, body: &str) -> Result<Answer> {
+        let mut call = Call {
+            sequenced: Some(Sequenced::default()),
+            ..Call::default()
+        };
+        let body = body.to_owned();
+        Reply { status, body }.read_into(&mut call)?;
+        Ok(call.answer)
+    }
+
+    #[test]
+    fn the_reason_of_a_failure_does_not_change_its_outcome() {
+        let never = Answer::Never(Scope::Request);
+        let cases = [
+            (504, r#"{"reason":"no_quorum"}"#, Answer::Unknown),
+            (504, r#"{"reason":"throttled"}"#, Answer::Unknown),
+            (503, r#"{"reason":"no_space"}"#, never),
+            (403, r#"{"reason":"quota"}"#, never),
+            (412, r#"{"reason":"fenced"}"#, never),
+            (422, r#"{"reason":"reused","next":3}"#, never),
+        ];
+        for (status, body, expected) in cases {
+            assert_eq!(answer_of(status, body).unwrap(), expected, "{body}");
+        }
+        assert!(answer_of(412, r#"{"reason":"no_quorum"}"#).is_err());
     }
 }
