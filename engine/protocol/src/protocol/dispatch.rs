@@ -104,7 +104,7 @@ impl SubProtocols {
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
         // Signatures cost most, so this node checks a bounded number of each peer. In mode `crash`
-        // it checks none. Repeats of a snapshot's offer queue up behind its chunks, and need no check.
+        // it checks none. Nor does it check a copy of its newest snapshot certificate.
         let (signatures, now) = (message.signatures(), turn.now);
         let is_known = matches!(&message, Message::SnapshotCertificate(certificate)
             if self.transfer.snapshots.knows(certificate));

@@ -117,7 +117,13 @@ impl Sources {
     /// A piece came, which is not checked yet. Returns whether this node was asked for it.
     pub fn on_answer(&mut self, from: NodeId, piece: u64, length: u64, now: Time) -> bool {
         let source = self.sources.get_mut(&from);
-        source.is_some_and(|source| source.on_answer(piece, length, self.timeout, now))
+        source.is_some_and(|source| source.on_answer(piece, Some(length), self.timeout, now))
+    }
+
+    /// The same for a piece that may be much shorter than the others. It does not measure its source.
+    pub fn on_short_answer(&mut self, from: NodeId, piece: u64, now: Time) -> bool {
+        let source = self.sources.get_mut(&from);
+        source.is_some_and(|source| source.on_answer(piece, None, self.timeout, now))
     }
 
     pub fn on_wrong(&mut self, from: NodeId, now: Time) {

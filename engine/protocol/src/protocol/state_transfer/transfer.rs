@@ -61,7 +61,7 @@ pub struct Transfer {
     pub(super) sources: Sources,
     /// How many chunks a holder serves in which time.
     pub(super) rate: Option<(usize, Duration)>,
-    /// How long a source that has sent no full chunk leaves a chunk to another one.
+    /// How long a source that is not measured leaves a chunk to another one.
     pub(super) first_patience: Duration,
     /// The pieces that the host checks and stores, with their senders.
     storing: BTreeSet<(u32, NodeId)>,
@@ -182,8 +182,11 @@ impl Transfer {
     pub(super) fn on_answer(&mut self, from: NodeId, place: u32, now: Time) -> bool {
         // The manifest and the last chunk may be short, so they do not show how long a chunk takes.
         let chunks = self.held.as_ref().map_or(0, Vec::len);
-        let length = u64::from((1..chunks).contains(&(place as usize)));
-        self.sources.on_answer(from, place.into(), length, now)
+        if (1..chunks).contains(&(place as usize)) {
+            self.sources.on_answer(from, place.into(), 1, now)
+        } else {
+            self.sources.on_short_answer(from, place.into(), now)
+        }
     }
 
     /// Returns whether the host should check the piece. A copy that it checks already may be wrong.

@@ -115,7 +115,7 @@ impl Source {
 
     /// How long it leaves a piece to other sources, if this many owe it.
     pub fn patience(&self, allowance: &Allowance, owing: usize) -> Duration {
-        // Until it has answered, nothing shows that it is faster. If several sources are slow with the
+        // Until it is measured, nothing shows that it is faster. If several sources are slow with the
         // same piece, the learner's own link is probably the cause.
         let doublings = 2 * (owing.clamp(1, 3) - 1);
         let unmeasured = (allowance.timeout * (1 << doublings)).max(allowance.first_patience);
@@ -225,12 +225,18 @@ impl Source {
         self.lose(self.timeout(timeout), pinged_at);
     }
 
-    /// Returns whether it was asked for the piece. An answer of length 0 does not measure it.
-    pub fn on_answer(&mut self, piece: u64, length: u64, timeout: Duration, now: Time) -> bool {
-        self.delivered += length * u64::from(self.was_asked(piece));
+    /// Returns whether it was asked for the piece. An answer without a length does not measure it.
+    pub fn on_answer(
+        &mut self,
+        piece: u64,
+        length: Option<u64>,
+        timeout: Duration,
+        now: Time,
+    ) -> bool {
+        self.delivered += length.unwrap_or(0) * u64::from(self.was_asked(piece));
         match (self.lost.remove(&piece), self.open.remove(&piece)) {
             (None, None) => return false,
-            (Some(_), None) | (None, Some(_)) if length == 0 => {}
+            (Some(_), None) | (None, Some(_)) if length.is_none() => {}
             (Some(asked), None) | (None, Some(asked)) => self.measure(asked, timeout, now),
             // It may answer either request (Karn's rule). A second copy would answer the later one.
             (Some(_), Some(asked)) => {
