@@ -88,6 +88,8 @@ mod decree;
 mod followers;
 mod forgetful;
 mod form;
+mod groups;
+mod ids;
 mod keys {
     mod expulsion;
     mod rotation;
