@@ -389,6 +389,12 @@ pub mod order {
         follower.following.set_window(bytes);
     }
 
+    /// The follower fetches a decree after this one only when its owner waits for it.
+    pub fn read_ahead_to(follower: &mut Follower<'_>, last: Option<Decree>) {
+        let end = last.map_or(u64::MAX, |last| last.0.saturating_add(1));
+        follower.following.reader.fetcher.bounds.ahead_end = end;
+    }
+
     /// What a follower holds and has asked for.
     pub fn held_bytes(follower: &Follower<'_>) -> usize {
         follower.held_bytes()
@@ -439,7 +445,7 @@ pub mod order {
 
 /// What the streams of the gateway need beside a follower.
 pub mod streams {
-    pub use crate::client::offsets::{offset_after, parse_offset};
+    pub use crate::client::offsets::{newest_offset, offset_after, oldest_offset, parse_offset};
     pub use crate::client::streams::ends::EndDecrees;
     pub use crate::client::streams::excerpt::Excerpt;
     pub use crate::client::streams::start::{check_kept, is_at_end, reached_decree, resume};
@@ -473,6 +479,7 @@ pub mod consumers {
 
 /// Records, offsets and compression, for the gateway, the tools and the simulator.
 pub mod records {
+    pub use crate::client::appending::append_content;
     pub use crate::client::backlog::Queued;
     pub use crate::client::records::content::Content;
     pub use crate::client::records::draft::{Draft, encode_content};
@@ -502,7 +509,7 @@ pub mod producers {
     pub use crate::client::pipeline::{Fate, Pipeline, Settled};
     pub use crate::client::producer::names::{Names, Opened, Produced};
     pub use crate::execution::producers::wire::{
-        Form, Generation, NamedAppend, Place, ProducerAnswer, ProducerRequest, ProducerState,
+        Form, Generation, Join, NamedAppend, Place, ProducerAnswer, ProducerRequest, ProducerState,
         Refusal, is_valid_name,
     };
 }
@@ -515,6 +522,15 @@ pub mod retention {
     pub use crate::execution::retention::wire::{
         ConsumerId, ConsumerState, Report, RetentionAnswer, RetentionRefusal, RetentionRequest,
         RetentionState,
+    };
+}
+
+/// The lease of gateways and their groups, for the gateway and the simulator.
+pub mod groups {
+    pub use crate::client::consumers::groups::{call, read};
+    pub use crate::execution::retention::groups::wire::{
+        ADDRESS_BYTES_MAX, Action, Gateway, GroupAnswer, GroupRefusal, GroupRequest, LEASE,
+        LeaseState, METADATA_BYTES_MAX, Position, Ticket,
     };
 }
 
@@ -534,7 +550,7 @@ pub mod members {
 /// The requests of protocol version 5, usage and quotas, for the gateway, the tools and the simulator.
 pub mod quotas {
     pub use crate::client::appending::append_or_quota;
-    pub use crate::client::quota::{call_cluster, check_quota_first};
+    pub use crate::client::quota::{call_cluster, check_quota_first, read_settings};
     pub use crate::client::quota_watch::QuotaWatch;
     pub use crate::execution::cluster_request::{
         ClusterAnswer, ClusterChange, ClusterRefusal, ClusterRequest,

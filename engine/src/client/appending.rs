@@ -188,6 +188,14 @@ impl SessionPool {
         content: &Content<'_>,
         key: Option<&[u8]>,
     ) -> Result<AppendedBatch, BatchError> {
+        Ok(self.append_with_details(content, key).await?.0)
+    }
+
+    async fn append_with_details(
+        &self,
+        content: &Content<'_>,
+        key: Option<&[u8]>,
+    ) -> Result<(AppendedBatch, Details), BatchError> {
         let (rule, refusal) = match content.needs_annex() {
             true => (Rule::Records, BatchError::RecordsUnsupported),
             false => (Rule::BatchedAppends, BatchError::Unsupported),
@@ -205,7 +213,7 @@ impl SessionPool {
             .client()
             .tries_compression(content.count(), content.bytes())
             .await;
-        let (appended, offset) = match self.send_compressed(tries.then_some(&draft)).await {
+        let (appended, details) = match self.send_compressed(tries.then_some(&draft)).await {
             Some(ended) => ended?,
             None if content.count() > PLAIN_RECORDS_MAX => {
                 return Err(BatchError::NeedsCompression);
@@ -217,12 +225,13 @@ impl SessionPool {
         };
         let mut last = appended.cursor;
         last.index += u32::try_from(others).expect("they fit a request");
-        Ok(AppendedBatch {
+        let batch = AppendedBatch {
             first: appended.cursor,
             last,
             is_repeat: appended.is_repeat,
-            offset,
-        })
+            offset: details.offset,
+        };
+        Ok((batch, details))
     }
 
     fn has_details(&self) -> bool {
@@ -295,7 +304,8 @@ impl SessionPool {
             None if self.has_details() => Box::pin(self.look_up_offset(cursor)).await,
             None => None,
         };
-        Ok((appended, offset))
+        let details = details.unwrap_or_default();
+        Ok((appended, Details { offset, ..details }))
     }
 
     /// For an append that was encoded before the client knew of protocol version 5.
@@ -327,8 +337,16 @@ impl Client {
     }
 }
 
-/// An append, and its offset if it has one.
-type Placed = (Appended, Option<u64>);
+/// The details are empty before protocol version 5.
+type Placed = (Appended, Details);
+
+/// As [`SessionPool::append_records`] without a key. It also returns the offset and the time.
+pub async fn append_content(
+    pool: &SessionPool,
+    content: &Content<'_>,
+) -> Result<Details, BatchError> {
+    Ok(pool.append_with_details(content, None).await?.1)
+}
 
 /// As [`SessionPool::append`], but with the offset, and with an error that can name its cause:
 /// [`BatchError::Quota`], [`BatchError::OperationTooLarge`] or [`BatchError::Append`].
@@ -336,7 +354,8 @@ pub async fn append_or_quota(
     pool: &SessionPool,
     operation: &[u8],
     key: Option<&[u8]>,
-) -> Result<Placed, BatchError> {
+) -> Result<(Appended, Option<u64>), BatchError> {
+    let with_offset = |(appended, details): Placed| (appended, details.offset);
     let has_rule = pool.has_rule(Rule::Appends).await;
     if !has_rule.map_err(AppendError::from)? {
         return Err(AppendError::Unsupported.into());
@@ -349,7 +368,7 @@ pub async fn append_or_quota(
     let tries = fits && pool.client().tries_compression(1, operation.len()).await;
     let draft = tries.then(|| Draft::of(Head::Single(key), &Content::of_operations(&[operation])));
     if let Some(ended) = pool.send_compressed(draft.as_ref()).await {
-        return ended;
+        return ended.map(with_offset);
     }
     drop(draft);
     let append = Append { key, operation };
@@ -357,7 +376,7 @@ pub async fn append_or_quota(
         true => encode_single(append),
         false => append.to_bytes(),
     };
-    pool.send_append(&call).await
+    pool.send_append(&call).await.map(with_offset)
 }
 
 fn short_key(key: &[u8]) -> [u8; 16] {

@@ -9,6 +9,7 @@ use super::follow_error::FollowError;
 use super::follower::{Follower, StreamStart};
 use super::search::{Probe, Search, Side, agreed};
 use crate::execution::offsets::OffsetAfter;
+use crate::order::Learners;
 use crate::order::inquiry::Inquiry;
 use crate::order::messages::Answer;
 use crate::types::{Decree, NodeId};
@@ -181,6 +182,51 @@ pub async fn offset_after(client: &Client, cursor: Cursor) -> Result<Option<u64>
     Ok(found.and_then(|OffsetAfter { offset, scale }| {
         offset.or_else(|| (cursor.decree.0 < scale.since).then(|| scale.across(0)))
     }))
+}
+
+/// The end of the order, and the offset that follows it. With `is_fresh`, no acknowledged operation is
+/// behind that end, and this waits for a quorum. Otherwise f+1 learners suffice.
+///
+/// # Errors
+/// [`FollowError`]; `Unsupported` before protocol version 5.
+pub async fn newest_offset(client: &Client, is_fresh: bool) -> Result<(Decree, u64), FollowError> {
+    let last = async || match is_fresh {
+        true => client.newest_decree().await,
+        false => client.reached_decree(Decree::NONE).await,
+    };
+    loop {
+        if let Some(found) = offset_behind(client, last().await?).await? {
+            return Ok(found);
+        }
+    }
+}
+
+/// The last decree that the learners no longer serve, and the first offset after it. f+1 learners suffice.
+///
+/// # Errors
+/// As for [`newest_offset`].
+pub async fn oldest_offset(client: &Client) -> Result<(Decree, u64), FollowError> {
+    loop {
+        let removed = client.removed_decree(Decree::NONE).await?;
+        if let Some(found) = offset_behind(client, removed).await? {
+            return Ok(found);
+        }
+    }
+}
+
+/// None after a pause, if the retention has passed that decree meanwhile.
+async fn offset_behind(
+    client: &Client,
+    decree: Decree,
+) -> Result<Option<(Decree, u64)>, FollowError> {
+    if !Rule::Records.holds_in(client.version()) {
+        return Err(FollowError::Unsupported);
+    }
+    let offset = offset_after(client, client.cursor(decree, Cursor::END)).await?;
+    if offset.is_none() {
+        client.pause().await;
+    }
+    Ok(offset.map(|offset| (decree, offset)))
 }
 
 /// Reads `offset:N`, as users name an offset in place of a cursor.

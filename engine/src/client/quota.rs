@@ -1,8 +1,12 @@
 //! The client's quota as programs see it, and the requests with which admins set quotas.
 
+use super::consumers::ConsumerError;
+use super::consumers::requests::ask;
 use super::facade::{Client, Session};
+use super::pool::SessionPool;
 use super::service::{AdminError, CallKind};
 use crate::execution::cluster_request::{ClusterAnswer, ClusterRequest};
+use crate::execution::settings::AgreedSettings;
 use crate::message::WireError;
 
 impl Client {
@@ -24,6 +28,15 @@ impl Client {
 /// earlier refusal to go by.
 pub fn check_quota_first(client: &Client) {
     client.quota.suspect();
+}
+
+/// What admins have set for all nodes, by a fresh read. The cluster must have protocol version 5.
+pub async fn read_settings(pool: &SessionPool) -> Result<AgreedSettings, ConsumerError> {
+    let request = ClusterRequest::ShowSettings;
+    match ClusterAnswer::parse(&ask(pool, request.to_question(), &request.to_bytes()).await?) {
+        Some(ClusterAnswer::Settings(settings)) => Ok(settings),
+        _ => Err(ConsumerError::Unsupported),
+    }
 }
 
 /// Lets a cluster of protocol version 5 or later execute a request. A refusal is an answer.

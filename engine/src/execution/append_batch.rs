@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::append_keys::Key;
 use super::records::PLAIN_RECORDS_MAX;
-use super::records::annex::Annex;
+use super::records::annex::{Annex, Wishes};
 use super::records::members::{
     IS_ANNEX_AT, MEMBER_BYTES, annex_header, header_of, member_header, take_member,
 };
@@ -105,7 +105,10 @@ pub fn encode_single(append: Append<'_>) -> Vec<u8> {
         operation: &[],
         ..append
     };
-    let (head, annex) = (head.to_bytes(), Annex::beginning(&[], false, false));
+    let (head, annex) = (
+        head.to_bytes(),
+        Annex::beginning(&[], false, Wishes::default()),
+    );
     let parts: [&[u8]; 6] = [
         &[SINGLE],
         &header_of(head.len() + append.operation.len()),

@@ -145,6 +145,8 @@ impl OpenTransactions {
                     self.loaded_retention.graces.insert(id, grace);
                 }
                 Some(TableFrame::Offsets(offsets)) => self.loaded_offsets = offsets,
+                Some(TableFrame::Id(frame)) => self.producers.feed_id(frame),
+                Some(TableFrame::Group(frame)) => self.loaded_retention.feed_group(frame),
                 None => {}
             }
             return Ok(());

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::history::Entry;
 use super::members::MembersFrame;
 use super::offsets::Offsets;
+use super::producers::IdFrame;
 use super::retention::grace::Grace;
+use super::retention::groups::GroupFrame;
 use super::retention::wire::ConsumerId;
 use super::settings::AgreedSettings;
 use super::usage::UsageFrame;
@@ -33,6 +35,8 @@ pub(super) enum TableFrame {
     History(Arc<Entry>),
     Grace(ConsumerId, Grace),
     Offsets(Offsets),
+    Id(IdFrame),
+    Group(GroupFrame),
 }
 
 impl TableFrame {
@@ -44,7 +48,7 @@ impl TableFrame {
     /// Reads what follows the prefix. Returns None for a table of a later protocol version. Only
     /// clients get that far, and they need no tables: nodes and mirrors refuse the version.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<TableFrame>> {
-        const KNOWN_TABLES: u8 = 6;
+        const KNOWN_TABLES: u8 = 8;
         if bytes.first().is_some_and(|table| *table >= KNOWN_TABLES) {
             return Ok(None);
         }

@@ -124,6 +124,10 @@ rules! {
     Records = 5,
     /// A learner can send a follower the bodies of only some decrees.
     StripedBodies = 5,
+    /// Learners keep ids: named producers that expire, and that any process of the client may join.
+    ExpiringIds = 5,
+    /// Learners keep the gateways of each client, their lease and their groups.
+    Groups = 5,
 }
 
 /// An epoch needs a newer program.

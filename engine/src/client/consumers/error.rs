@@ -40,7 +40,7 @@ pub enum ConsumerError {
     TooOften,
     /// The client lacks the right.
     #[error(
-        "the cluster refuses this client: admins have revoked or replaced its keys, it may not read the order, or the consumer is not its own"
+        "the cluster refuses this client: admins have revoked or replaced its keys, it may not read the order, or the consumer is not its own, or is a group of Kafka's clients"
     )]
     Forbidden,
     /// The cluster has an earlier protocol version.

@@ -6,6 +6,7 @@
 pub(crate) mod commit_joiner;
 mod commit_pacer;
 mod error;
+pub(crate) mod groups;
 pub(crate) mod members;
 pub(crate) mod pages;
 pub(crate) mod position;

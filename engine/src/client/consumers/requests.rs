@@ -63,7 +63,7 @@ pub(super) async fn read(
 }
 
 /// A fresh read of the cluster's tables. `request` asks the same within the order.
-pub(super) async fn ask(
+pub(in crate::client) async fn ask(
     pool: &SessionPool,
     question: Vec<u8>,
     request: &[u8],

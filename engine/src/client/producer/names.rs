@@ -13,7 +13,7 @@ use crate::client::records::content::Content;
 use crate::client::records::draft::{Draft, Head};
 use crate::client::service::{CallError, CallKind, Committed};
 use crate::execution::producers::wire::{
-    Generation, NamedAppend, ProducerAnswer, ProducerRequest, ProducerState, is_valid_name,
+    Generation, Join, NamedAppend, ProducerAnswer, ProducerRequest, ProducerState, is_valid_name,
 };
 use crate::execution::records::annex::MARK_BYTES_MAX;
 use crate::execution::records::answer::{Details, Opening};
@@ -52,6 +52,8 @@ pub struct Opened {
 pub struct Produced {
     pub first: Cursor,
     pub offset: Option<u64>,
+    /// The agreed time in nanoseconds, if the content has asked for it.
+    pub time: Option<u64>,
     pub next: u64,
     pub is_repeat: bool,
     pub reply: Option<Vec<u8>>,
@@ -81,10 +83,34 @@ impl<'a> Names<'a> {
         let reply = self
             .change(|seen| ProducerRequest::Open { name, seen })
             .await?;
-        let ProducerAnswer::Opened { generation, next } = answer(&reply)? else {
+        self.opened(&reply)
+    }
+
+    /// Gets the generation of an id, and fences only lower epochs. An absent id begins at `sequence`.
+    pub async fn join(
+        self,
+        name: &str,
+        epoch: u16,
+        sequence: u64,
+    ) -> Result<Opened, ProducerError> {
+        self.check_rule(Rule::ExpiringIds, ProducerError::RecordsUnsupported)
+            .await?;
+        let join = |seen| {
+            ProducerRequest::Join(Join {
+                name,
+                epoch,
+                sequence,
+                seen,
+            })
+        };
+        self.opened(&self.change(join).await?)
+    }
+
+    fn opened(self, reply: &[u8]) -> Result<Opened, ProducerError> {
+        let ProducerAnswer::Opened { generation, next } = answer(reply)? else {
             return Err(ProducerError::Unknown);
         };
-        let opening: Opening = ProducerAnswer::more_in(&reply).unwrap_or_default();
+        let opening: Opening = ProducerAnswer::more_in(reply).unwrap_or_default();
         self.client.compression.set(opening.may_compress);
         Ok(Opened {
             generation,
@@ -169,6 +195,7 @@ impl<'a> Names<'a> {
             } => Ok(Produced {
                 first: self.client.cursor(Decree(first.decree), first.index),
                 offset: details.and_then(|it| it.offset),
+                time: details.and_then(|it| it.time),
                 next,
                 is_repeat,
                 reply: reply.map(<[u8]>::to_vec),

@@ -1,7 +1,7 @@
 //! What one append holds, as its caller gave it.
 
 use crate::execution::append_batch::members_bytes;
-use crate::execution::records::attributes::{ListWriter, entry_of};
+use crate::execution::records::attributes::{ListWriter, entry_with, headers_of};
 use crate::execution::records::record::Record;
 use crate::execution::records::{PLAIN_RECORDS_MAX, RECORDS_MAX};
 
@@ -11,6 +11,9 @@ pub struct Content<'a> {
     pub(super) attributes: Vec<u8>,
     /// For a named producer: empty, or at most 128 bytes.
     pub mark: &'a [u8],
+    /// Whether the answer should have the agreed time.
+    pub wants_time: bool,
+    list: ListWriter,
 }
 
 impl<'a> Content<'a> {
@@ -24,15 +27,28 @@ impl<'a> Content<'a> {
 
     /// The same with their keys, headers and null values.
     pub fn of_records(records: &'a [Record]) -> Content<'a> {
-        let (mut attributes, mut list) = (Vec::new(), ListWriter::default());
+        let mut content = Content::default();
+        content.operations.reserve_exact(records.len());
         for record in records {
-            list.add(entry_of(record).into_iter(), &mut attributes);
+            content.push(
+                record.key.as_deref(),
+                record.value.as_deref(),
+                headers_of(record),
+            );
         }
-        Content {
-            operations: records.iter().map(Record::operation).collect(),
-            attributes,
-            mark: &[],
-        }
+        content
+    }
+
+    /// Adds a record. It copies only the key and the headers.
+    pub fn push<'b>(
+        &mut self,
+        key: Option<&[u8]>,
+        value: Option<&'a [u8]>,
+        headers: impl Iterator<Item = (&'b str, Option<&'b [u8]>)>,
+    ) {
+        let entry = entry_with(key, value.is_none(), headers);
+        self.list.add(entry.into_iter(), &mut self.attributes);
+        self.operations.push(value.unwrap_or_default());
     }
 
     /// The number of records.
@@ -45,12 +61,16 @@ impl<'a> Content<'a> {
         self.count() <= RECORDS_MAX && self.bytes() <= bytes_max
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// What it takes of a request.
+    pub fn bytes(&self) -> usize {
         members_bytes(&self.operations) + self.attributes.len() + self.mark.len()
     }
 
     /// Whether only protocol version 5 can carry it.
     pub(crate) fn needs_annex(&self) -> bool {
-        !self.attributes.is_empty() || !self.mark.is_empty() || self.count() > PLAIN_RECORDS_MAX
+        !self.attributes.is_empty()
+            || !self.mark.is_empty()
+            || self.wants_time
+            || self.count() > PLAIN_RECORDS_MAX
     }
 }

@@ -8,7 +8,7 @@ use crate::execution::append_batch::{BatchHead, write_members};
 use crate::execution::append_keys::Key;
 use crate::execution::producers::wire::{NamedAppend, ProducerRequest};
 use crate::execution::records::PLAIN_RECORDS_MAX;
-use crate::execution::records::annex::Annex;
+use crate::execution::records::annex::{Annex, Wishes};
 use crate::execution::records::compression::compress;
 use crate::execution::records::members::annex_header;
 
@@ -41,7 +41,7 @@ pub struct Draft {
     bytes: Vec<u8>,
     head_bytes: usize,
     filling: Filling,
-    wants_reply: bool,
+    wishes: Wishes,
     is_named: bool,
 }
 
@@ -59,7 +59,7 @@ impl Head<'_> {
 
 impl Draft {
     pub(crate) fn of(head: Head<'_>, content: &Content<'_>) -> Draft {
-        Draft::write(head, Vec::new(), |bytes| {
+        let mut draft = Draft::write(head, Vec::new(), |bytes| {
             write_members(&content.operations, bytes);
             bytes.extend_from_slice(&content.attributes);
             Filling {
@@ -67,7 +67,9 @@ impl Draft {
                 attribute_bytes: content.attributes.len(),
                 mark: content.mark.to_vec(),
             }
-        })
+        });
+        draft.wishes.time = content.wants_time;
+        draft
     }
 
     /// Reuses the memory of `bytes`. `fill` adds the members, and then their attributes.
@@ -87,7 +89,10 @@ impl Draft {
             bytes,
             head_bytes,
             filling,
-            wants_reply,
+            wishes: Wishes {
+                reply: wants_reply,
+                time: false,
+            },
             is_named: matches!(head, Head::Named(_)),
         }
     }
@@ -99,7 +104,7 @@ impl Draft {
     /// Its call with compression. None unless that saves a sixteenth of the bytes, or is the only form.
     pub fn compressed(&self) -> Option<Vec<u8>> {
         let (head, content) = self.bytes.split_at(self.head_bytes);
-        let beginning = Annex::beginning(&self.filling.mark, true, self.wants_reply);
+        let beginning = Annex::beginning(&self.filling.mark, true, self.wishes);
         let mut call = [head, &annex_header(0), &beginning].concat();
         compress(self.count(), content, &mut call);
         let annex_at = head.len() + BatchHead::MEMBER_BYTES;
@@ -121,8 +126,8 @@ impl Draft {
             mark,
             ..
         } = self.filling;
-        if attribute_bytes + mark.len() > 0 || wants_details && !self.is_named {
-            let beginning = Annex::beginning(&mark, false, self.wants_reply);
+        if attribute_bytes + mark.len() > 0 || self.wishes.time || wants_details && !self.is_named {
+            let beginning = Annex::beginning(&mark, false, self.wishes);
             let header = annex_header(beginning.len() + attribute_bytes);
             let at = self.bytes.len() - attribute_bytes;
             self.bytes.reserve_exact(header.len() + beginning.len());

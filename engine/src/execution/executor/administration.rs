@@ -12,7 +12,8 @@ use crate::execution::history::{EpochSummary, Happening, Item, Named};
 use crate::execution::management;
 use crate::execution::members::Members;
 use crate::execution::producers::ORDERED_PAGE_NAMES;
-use crate::execution::producers::wire::{ProducerAnswer, ProducerRequest};
+use crate::execution::producers::wire::{Join, ProducerAnswer, ProducerRequest};
+use crate::execution::retention::groups::wire::GroupRequest;
 use crate::execution::retention::setting::AdminSignature;
 use crate::execution::retention::wire::{RetentionAnswer, RetentionRequest};
 use crate::execution::state_machine::{Context, StateMachine};
@@ -32,8 +33,8 @@ impl<S: StateMachine> Executor<S> {
     pub(super) fn administer(&mut self, context: &Context, operation: &[u8]) -> Aftermath {
         let (client, bytes_max) = (context.client, context.reply_bytes_max);
         self.reply.clear();
-        if Rule::NamedProducers.holds_in(self.version)
-            && let Some(request) = ProducerRequest::parse(operation)
+        if let Some(request) = ProducerRequest::parse(operation)
+            && request.is_known_in(self.version)
         {
             let producers = &mut self.transactions.producers;
             if self.registry.roster().is_read_only(client) {
@@ -43,9 +44,11 @@ impl<S: StateMachine> Executor<S> {
             } else {
                 let answer = producers.execute(context, &self.scope, request);
                 let opening = match (request, &answer) {
-                    (ProducerRequest::Open { name, .. }, ProducerAnswer::Opened { .. }) => {
-                        self.opening(client, name)
-                    }
+                    (
+                        ProducerRequest::Open { name, .. }
+                        | ProducerRequest::Join(Join { name, .. }),
+                        ProducerAnswer::Opened { .. },
+                    ) => self.opening(client, name),
                     _ => None,
                 };
                 answer.write_with(opening, bytes_max, &mut self.reply);
@@ -57,6 +60,15 @@ impl<S: StateMachine> Executor<S> {
             && request.is_known_in(self.version)
         {
             self.ask_retention(context, request)
+                .write(bytes_max, &mut self.reply);
+            return Aftermath::default();
+        }
+        if Rule::Groups.holds_in(self.version)
+            && let Some(request) = GroupRequest::parse(operation)
+        {
+            let mut table = self.recent.shared().retention();
+            table
+                .execute_for_group(context, self.registry.roster(), request)
                 .write(bytes_max, &mut self.reply);
             return Aftermath::default();
         }

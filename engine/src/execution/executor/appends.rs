@@ -280,6 +280,7 @@ impl<S: StateMachine> Executor<S> {
             first: append.first(context),
             reply: None,
             offset: self.next_details().and_then(|it| it.offset),
+            time: None,
         };
         let producers = &self.transactions.producers;
         let objection = if self.registry.roster().is_read_only(client) {
@@ -300,11 +301,13 @@ impl<S: StateMachine> Executor<S> {
         };
         let Some(objection) = objection else {
             let mark = append.annex.map_or(&[][..], |annex| annex.mark);
-            self.transactions.producers.add(client, head, receipt, mark);
+            (self.transactions.producers).add(client, head, receipt, mark, context.time);
             return None;
         };
         let mut answer = Vec::new();
-        let details = self.details(producers.offset_of(client, head));
+        let first = producers.receipt(client, head);
+        let details = self.details(first.and_then(|it| it.offset));
+        let details = append.timed(details, first.and_then(|it| it.time));
         objection.write_with(details, self.reply_bytes_max, &mut answer);
         Some(answer)
     }

@@ -6,8 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twostep_protocol::__private::Rule;
-
 use super::ordered_append::{Guard, OrderedAppend, OrderedCall, calls_of};
 use super::senders::signed;
 use super::{Duplicates, Executor};
@@ -87,9 +85,9 @@ impl<S: StateMachine> Executor<S> {
         {
             return false;
         }
-        if call.is_commit() {
+        if call.is_commit(self.version) {
             // Learners execute it whatever the rights and the quota of its client are.
-            return Rule::AgreedRetention.holds_in(self.version);
+            return true;
         }
         if self.room_to_append(client) <= counted_max {
             return false;

@@ -54,6 +54,8 @@ impl<S: StateMachine> Executor<S> {
         let retention = self.stream().retention();
         let graces = retention.graces.all();
         tables.extend(graces.map(|(id, grace)| TableFrame::Grace(id.clone(), *grace)));
+        tables.extend(retention.group_frames().map(TableFrame::Group));
+        tables.extend(self.transactions.producers.id_frames().map(TableFrame::Id));
         image
     }
 
@@ -218,7 +220,7 @@ impl<S: StateMachine> Executor<S> {
                 .drop_quotas_of_unlisted(self.registry.roster());
             *self.stream().usage() = tables.loaded_usage;
             let founding = Founding::of(self.registry.configuration());
-            tables.loaded_settings.has_compression |= founding.has_compression;
+            founding.apply(&mut tables.loaded_settings);
             *self.stream().settings() = tables.loaded_settings;
             *self.stream().history() = tables.loaded_history;
             self.offsets = (tables.loaded_offsets).restored(self.executed, founding.first_offset());

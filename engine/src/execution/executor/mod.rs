@@ -208,7 +208,7 @@ impl<S: StateMachine> Executor<S> {
             registry.admit_learners();
         }
         recent.resume(Decree::NONE, registry.shared_clients());
-        recent.shared().settings().has_compression = Founding::of(configuration).has_compression;
+        Founding::of(configuration).apply(&mut recent.shared().settings());
         let mut executor = Executor {
             machine,
             caller: None,

@@ -15,6 +15,7 @@ use crate::execution::producers::wire::{
 use crate::execution::records::annex::Annex;
 use crate::execution::records::answer::Details;
 use crate::execution::records::compression::Compressed;
+use crate::execution::retention::groups::wire::GroupRequest;
 use crate::execution::retention::weight::annex_bytes;
 use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::state_machine::Context;
@@ -186,7 +187,8 @@ impl<'a> OrderedAppend<'a> {
         match self.guard {
             Guard::Name(head) => head.form == Form::Single && self.count() == 1,
             _ => {
-                !self.has_head() || self.count() == 1 && self.annex.is_some_and(|it| it.wants_reply)
+                !self.has_head()
+                    || self.count() == 1 && self.annex.is_some_and(|it| it.wishes.reply)
             }
         }
     }
@@ -194,6 +196,12 @@ impl<'a> OrderedAppend<'a> {
     /// Whether its client reads details before a reply. Without an annex, it may be of an earlier release.
     pub fn takes_details(&self) -> bool {
         self.annex_request.is_some()
+    }
+
+    /// Adds the agreed time, if the client has asked for it.
+    pub fn timed(&self, details: Option<Details>, time: Option<u64>) -> Option<Details> {
+        let time = time.filter(|_| self.annex.is_some_and(|it| it.wishes.time));
+        details.map(|details| Details { time, ..details })
     }
 
     /// Overwrites `answer` with the confirmation that this append was executed with `reply`.
@@ -205,6 +213,7 @@ impl<'a> OrderedAppend<'a> {
         answer: &mut Vec<u8>,
     ) {
         let reply = self.has_reply().then_some(reply);
+        let details = self.timed(details, Some(context.time.0));
         if let Guard::Name(head) = self.guard {
             let next = head.sequence + u64::from(self.count());
             ProducerAnswer::Appended {
@@ -248,13 +257,14 @@ pub(super) struct OrderedCall<'a> {
 }
 
 impl OrderedCall<'_> {
-    /// Whether it moves a named consumer.
-    pub fn is_commit(&self) -> bool {
+    /// Whether it moves a named consumer, or concerns a group or its lease. No append depends on that.
+    pub fn is_commit(&self, version: u32) -> bool {
+        let bytes = self.request.operation;
+        let moves = |request| matches!(request, RetentionRequest::Commit { .. });
         self.request.kind == RequestKind::Admin
-            && matches!(
-                RetentionRequest::parse(self.request.operation),
-                Some(RetentionRequest::Commit { .. })
-            )
+            && (Rule::AgreedRetention.holds_in(version)
+                && RetentionRequest::parse(bytes).is_some_and(moves)
+                || Rule::Groups.holds_in(version) && GroupRequest::parse(bytes).is_some())
     }
 }
 

@@ -10,6 +10,7 @@ use crate::execution::key_question::KeyQuestion;
 use crate::execution::management;
 use crate::execution::producers::PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
+use crate::execution::retention::groups::wire::GroupRequest;
 use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::state_machine::{StateMachine, Unsupported};
 use crate::execution::stream::PageQuestion;
@@ -43,8 +44,8 @@ impl<S: StateMachine> Executor<S> {
             let reply = self.answer_for_key(client, &key, checksum, true);
             KeyQuestion::write_answer(reply.as_deref(), &mut self.reply);
             true
-        } else if Rule::NamedProducers.holds_in(self.version)
-            && let Some(request) = ProducerRequest::parse_question(question)
+        } else if let Some(request) = ProducerRequest::parse_question(question)
+            && request.is_known_in(self.version)
         {
             self.transactions
                 .producers
@@ -58,6 +59,14 @@ impl<S: StateMachine> Executor<S> {
             let table = self.recent.shared().retention();
             table
                 .read(client, self.registry.roster(), &request)
+                .write(self.reply_bytes_max, &mut self.reply);
+            true
+        } else if Rule::Groups.holds_in(self.version)
+            && let Some(request) = GroupRequest::parse_question(question)
+        {
+            let table = self.recent.shared().retention();
+            table
+                .read_for_group(client, self.registry.roster(), &request)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else if Rule::ClusterRequests.holds_in(self.version)

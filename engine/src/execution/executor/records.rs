@@ -57,6 +57,7 @@ impl<S: StateMachine> Executor<S> {
         Rule::Records.holds_in(self.version).then(|| Details {
             offset: offset.filter(|_| !self.machine.is_external()),
             may_compress: self.may_compress(),
+            time: None,
         })
     }
 

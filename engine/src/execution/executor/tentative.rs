@@ -134,7 +134,8 @@ impl<S: StateMachine> Executor<S> {
     ) -> Option<u64> {
         self.machine.begin(time);
         let mut answer = Vec::new();
-        for call in calls_of(batch, self.version).filter(|call| !call.is_commit()) {
+        let version = self.version;
+        for call in calls_of(batch, version).filter(|call| !call.is_commit(version)) {
             let context = self.context(call.client, &call.request, decree, time);
             let (outcome, own) = if let Some(append) = &call.append {
                 if self.flaw(call.client, append).is_some() {

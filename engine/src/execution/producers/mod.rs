@@ -3,6 +3,7 @@
 //!
 //! *Memory.* A name takes up to 9 KiB: 64 receipts, 16 of them with replies, and a mark.
 
+mod ids;
 mod image;
 pub(crate) mod wire;
 
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context as DigestContext, Scope};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(super) use self::ids::IdFrame;
+use self::ids::Ids;
 pub(super) use self::image::{FRAME_PREFIX, ProducerFrame};
 use self::wire::{
     Form, Generation, NamedAppend, Place, ProducerAnswer, ProducerRequest, ProducerState, Refusal,
@@ -21,7 +24,7 @@ use self::wire::{
 };
 use super::append_keys::REPLY_BYTES_MAX;
 use super::state_machine::Context;
-use crate::types::ClientId;
+use crate::types::{ClientId, Timestamp};
 
 const CLIENT_NAMES_MAX: usize = 4096;
 /// From this many names of all clients on, a client gets no more than its reserve.
@@ -34,6 +37,7 @@ pub(super) const ORDERED_PAGE_NAMES: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct ProducerTable {
     clients: BTreeMap<ClientId, ClientNames>,
+    /// The names of all clients, without their ids.
     len: usize,
 }
 
@@ -41,6 +45,8 @@ pub(crate) struct ProducerTable {
 struct ClientNames {
     /// Images share a producer until it changes.
     names: BTreeMap<Arc<str>, Arc<NamedProducer>>,
+    /// No name is in both tables.
+    ids: Ids,
     /// The decree of the last deletion in each [`bucket`]. With one decree for all names, frequent
     /// deletions would keep each new name outdated.
     deleted_in: BTreeMap<u8, u64>,
@@ -69,6 +75,57 @@ pub(super) struct Receipt {
     /// Snapshots have it in their [extension](image).
     #[serde(skip)]
     pub offset: Option<u64>,
+    /// The agreed time. Only ids keep it.
+    #[serde(skip)]
+    pub time: Option<u64>,
+}
+
+impl ClientNames {
+    fn may_be_deleted_after(&self, name: &str, seen: u64) -> bool {
+        let deleted_in = self.deleted_in.get(&bucket(name));
+        deleted_in.is_some_and(|deleted_in| *deleted_in > seen)
+    }
+
+    fn producers_mut(&mut self) -> impl Iterator<Item = &mut NamedProducer> {
+        let all = self.names.values_mut().chain(self.ids.producers_mut());
+        all.map(Arc::make_mut)
+    }
+}
+
+impl NamedProducer {
+    fn new(context: &Context, scope: &Scope, next: u64) -> NamedProducer {
+        NamedProducer {
+            generation: generation_of(context, scope),
+            opened_in: context.decree.0,
+            next,
+            receipts: VecDeque::new(),
+            mark: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, receipt: Receipt, receipts_max: usize) {
+        assert_eq!(
+            self.next, receipt.sequence,
+            "a sequence has no gap or overlap"
+        );
+        self.next += u64::from(receipt.count);
+        while self.receipts.len() >= receipts_max {
+            self.receipts.pop_front();
+        }
+        self.receipts.push_back(receipt);
+    }
+
+    fn state(&self, name: &str) -> ProducerState {
+        ProducerState {
+            name: name.to_owned(),
+            generation: self.generation,
+            next: self.next,
+            last: self.receipts.back().map(|last| Place {
+                index: last.first.index + last.count - 1,
+                ..last.first
+            }),
+        }
+    }
 }
 
 impl ProducerTable {
@@ -82,10 +139,10 @@ impl ProducerTable {
         self.get(client, name).map_or(&[], |it| &it.mark)
     }
 
-    /// The offset of the append with this sequence, while its receipt stays.
-    pub fn offset_of(&self, client: ClientId, head: &NamedAppend<'_>) -> Option<u64> {
+    /// That of the append with this sequence, while it stays.
+    pub(super) fn receipt(&self, client: ClientId, head: &NamedAppend<'_>) -> Option<&Receipt> {
         let mut receipts = self.held(client, head)?.receipts.iter();
-        receipts.find(|it| it.sequence == head.sequence)?.offset
+        receipts.find(|it| it.sequence == head.sequence)
     }
 
     /// The answer to an append that must not be executed.
@@ -129,20 +186,16 @@ impl ProducerTable {
         head: &NamedAppend<'_>,
         receipt: Receipt,
         mark: &[u8],
+        time: Timestamp,
     ) {
-        let producer = self
-            .get_mut(client, head.name)
-            .expect("an absent name is fenced");
-        assert_eq!(
-            producer.next, receipt.sequence,
-            "a sequence has no gap or overlap"
-        );
-        producer.next += u64::from(receipt.count);
-        mark.clone_into(&mut producer.mark);
-        while producer.receipts.len() >= head.form.receipts() {
-            producer.receipts.pop_front();
+        if let Some(producer) = self.name_mut(client, head.name) {
+            mark.clone_into(&mut producer.mark);
+            return producer.add(receipt, head.form.receipts());
         }
-        producer.receipts.push_back(receipt);
+        let own = self.clients.get_mut(&client);
+        let id = own.and_then(|own| own.ids.use_at(head.name, time));
+        let time = Some(time.0);
+        (id.expect("an absent name is fenced")).add(Receipt { time, ..receipt }, ids::RECEIPTS);
     }
 
     /// Adds the reply to a receipt. An external state machine replies at the end of the decree, when
@@ -156,7 +209,7 @@ impl ProducerTable {
     ) {
         assert_eq!(head.form, Form::Single, "only few receipts have replies");
         if reply.len() <= REPLY_BYTES_MAX
-            && let Some(producer) = self.get_mut(client, head.name)
+            && let Some(producer) = self.name_mut(client, head.name)
             && let Some(receipt) = producer.receipts.iter_mut().rfind(|one| one.first == first)
         {
             receipt.reply = Some(reply.into());
@@ -186,8 +239,11 @@ impl ProducerTable {
                 own.deleted_in.insert(bucket(name), context.decree.0);
                 let existed = own.names.remove(name).is_some();
                 self.len -= usize::from(existed);
-                ProducerAnswer::Deleted { existed }
+                ProducerAnswer::Deleted {
+                    existed: existed || own.ids.delete(name),
+                }
             }
+            ProducerRequest::Join(join) => self.join(context, scope, join),
             ProducerRequest::Open { .. } | ProducerRequest::Append { .. } => {
                 ProducerAnswer::Refused(Refusal::Malformed)
             }
@@ -205,21 +261,16 @@ impl ProducerTable {
         names_max: usize,
     ) -> ProducerAnswer<'static> {
         let range = match request {
-            ProducerRequest::Show { name } => (Bound::Included(name), Bound::Included(name)),
+            ProducerRequest::Show { name } => {
+                let state = self.get(client, name).map(|it| it.state(name));
+                return ProducerAnswer::Names(Vec::from_iter(state));
+            }
             ProducerRequest::List { after } => (Bound::Excluded(after), Bound::Unbounded),
             _ => return ProducerAnswer::Refused(Refusal::Forbidden),
         };
         let own = self.clients.get(&client).into_iter();
         let names = own.flat_map(|own| own.names.range::<str, _>(range));
-        let states = names.take(names_max).map(|(name, producer)| ProducerState {
-            name: name.to_string(),
-            generation: producer.generation,
-            next: producer.next,
-            last: producer.receipts.back().map(|last| Place {
-                index: last.first.index + last.count - 1,
-                ..last.first
-            }),
-        });
+        let states = names.take(names_max).map(|(name, it)| it.state(name));
         ProducerAnswer::Names(states.collect())
     }
 
@@ -227,8 +278,9 @@ impl ProducerTable {
     /// because admins may add such a client again.
     pub fn reclaim(&mut self, is_revoked: impl Fn(ClientId) -> bool) {
         let is_full = self.len >= ALL_NAMES_MAX;
+        let is_used = |own: &ClientNames| !own.names.is_empty() || !own.ids.is_empty();
         self.clients
-            .retain(|client, own| !is_revoked(*client) || !is_full && !own.names.is_empty());
+            .retain(|client, own| !is_revoked(*client) || !is_full && is_used(own));
         self.len = self.clients.values().map(|own| own.names.len()).sum();
     }
 
@@ -237,7 +289,7 @@ impl ProducerTable {
     pub fn fence_all(&mut self, scope: &Scope) {
         for own in self.clients.values_mut() {
             own.deleted_in.clear();
-            for producer in own.names.values_mut().map(Arc::make_mut) {
+            for producer in own.producers_mut() {
                 producer.generation = generation(scope, &producer.generation.0);
                 producer.opened_in = 0;
             }
@@ -249,9 +301,9 @@ impl ProducerTable {
         for producer in self
             .clients
             .values_mut()
-            .flat_map(|own| own.names.values_mut())
+            .flat_map(ClientNames::producers_mut)
         {
-            Arc::make_mut(producer).receipts.clear();
+            producer.receipts.clear();
         }
     }
 
@@ -262,24 +314,9 @@ impl ProducerTable {
         name: &str,
         seen: u64,
     ) -> ProducerAnswer<'static> {
-        let Context {
-            client,
-            decree,
-            time,
-            session,
-            seq,
-            ..
-        } = *context;
-        // Two restores of one backup with the same keys differ only in their times.
-        let call = [
-            decree.0,
-            time.0,
-            session.decree.0,
-            session.index.into(),
-            seq.0,
-        ];
-        let generation = generation(scope, call.map(u64::to_le_bytes).as_flattened());
-        if let Some(producer) = self.get_mut(client, name) {
+        let Context { client, decree, .. } = *context;
+        let generation = generation_of(context, scope);
+        if let Some(producer) = self.name_mut(client, name) {
             producer.generation = generation;
             producer.opened_in = decree.0;
             return ProducerAnswer::Opened {
@@ -293,23 +330,16 @@ impl ProducerTable {
             RESERVED_NAMES
         };
         let own = self.clients.entry(client).or_default();
-        if own
-            .deleted_in
-            .get(&bucket(name))
-            .is_some_and(|deleted_in| *deleted_in > seen)
-        {
+        if own.ids.get(name).is_some() {
+            return ProducerAnswer::Refused(Refusal::Forbidden);
+        }
+        if own.may_be_deleted_after(name, seen) {
             return ProducerAnswer::Outdated;
         }
         if own.names.len() >= names_max {
             return ProducerAnswer::Refused(Refusal::TooManyNames);
         }
-        let producer = NamedProducer {
-            generation,
-            opened_in: decree.0,
-            next: 0,
-            receipts: VecDeque::new(),
-            mark: Vec::new(),
-        };
+        let producer = NamedProducer::new(context, scope, 0);
         own.names.insert(name.into(), Arc::new(producer));
         self.len += 1;
         ProducerAnswer::Opened {
@@ -324,17 +354,33 @@ impl ProducerTable {
             .filter(|producer| producer.generation == head.generation)
     }
 
+    /// A name, or an id.
     fn get(&self, client: ClientId, name: &str) -> Option<&NamedProducer> {
-        self.clients.get(&client)?.names.get(name).map(Arc::as_ref)
+        let own = self.clients.get(&client)?;
+        let named = own.names.get(name).map(Arc::as_ref);
+        named.or_else(|| own.ids.get(name))
     }
 
-    fn get_mut(&mut self, client: ClientId, name: &str) -> Option<&mut NamedProducer> {
+    fn name_mut(&mut self, client: ClientId, name: &str) -> Option<&mut NamedProducer> {
         self.clients
             .get_mut(&client)?
             .names
             .get_mut(name)
             .map(Arc::make_mut)
     }
+}
+
+/// The generation that this call creates.
+fn generation_of(context: &Context, scope: &Scope) -> Generation {
+    // Two restores of one backup with the same keys differ only in their times.
+    let call = [
+        context.decree.0,
+        context.time.0,
+        context.session.decree.0,
+        context.session.index.into(),
+        context.seq.0,
+    ];
+    generation(scope, call.map(u64::to_le_bytes).as_flattened())
 }
 
 fn generation(scope: &Scope, origin: &[u8]) -> Generation {

@@ -12,6 +12,7 @@ use std::fmt;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::Rule;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::execution::append_batch::{split_call, write_members};
@@ -71,6 +72,20 @@ pub enum ProducerRequest<'a> {
     List {
         after: &'a str,
     },
+    /// From protocol version 5 on.
+    #[serde(borrow)]
+    Join(Join<'a>),
+}
+
+/// Asks for the generation of an id, and creates the id if it is absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Join<'a> {
+    pub name: &'a str,
+    pub epoch: u16,
+    /// Where an absent id begins.
+    pub sequence: u64,
+    /// A decree. The request creates no id that was deleted since.
+    pub seen: u64,
 }
 
 /// Says where in the sequence of a producer some operations belong.
@@ -153,6 +168,14 @@ impl<'a> ProducerRequest<'a> {
 
     pub fn parse(mut bytes: &'a [u8]) -> Option<ProducerRequest<'a>> {
         ProducerRequest::take(&mut bytes).filter(|_| bytes.is_empty())
+    }
+
+    /// Learners treat other requests as programs do that cannot parse them.
+    pub fn is_known_in(self, version: u32) -> bool {
+        match self {
+            ProducerRequest::Join(_) => Rule::ExpiringIds.holds_in(version),
+            _ => Rule::NamedProducers.holds_in(version),
+        }
     }
 
     /// Removes a request from the front of a call.

@@ -13,13 +13,22 @@ use crate::types::{Seq, SessionId};
 const TAG: u8 = b'x';
 const COMPRESSED: u8 = 1;
 const WANTS_REPLY: u8 = 2;
+const WANTS_TIME: u8 = 4;
 /// The longest mark of a producer.
 pub const MARK_BYTES_MAX: usize = 128;
 
+/// What a client wants in the answer, beside the place and the offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wishes {
+    /// A batch of one operation stands for a single append, which gets the state machine's reply.
+    pub reply: bool,
+    /// The agreed time of the decree.
+    pub time: bool,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Annex<'a> {
-    /// Whether a batch of one operation stands for a single append, which gets a reply.
-    pub wants_reply: bool,
+    pub wishes: Wishes,
     /// Empty without one.
     pub mark: &'a [u8],
     /// If this is there, the append has no members.
@@ -46,11 +55,14 @@ impl<'a> Annex<'a> {
             return None;
         };
         let (mark, stored) = rest.split_at_checked(mark_bytes.into())?;
-        if flags > COMPRESSED | WANTS_REPLY || mark.len() > MARK_BYTES_MAX {
+        if flags > COMPRESSED | WANTS_REPLY | WANTS_TIME || mark.len() > MARK_BYTES_MAX {
             return None;
         }
         Some(Annex {
-            wants_reply: flags & WANTS_REPLY != 0,
+            wishes: Wishes {
+                reply: flags & WANTS_REPLY != 0,
+                time: flags & WANTS_TIME != 0,
+            },
             mark,
             compressed: match flags & COMPRESSED {
                 0 => None,
@@ -61,9 +73,11 @@ impl<'a> Annex<'a> {
     }
 
     /// All that precedes the stored bytes. Panics if the mark is too long.
-    pub(crate) fn beginning(mark: &[u8], is_compressed: bool, wants_reply: bool) -> Vec<u8> {
+    pub(crate) fn beginning(mark: &[u8], is_compressed: bool, wishes: Wishes) -> Vec<u8> {
         assert!(mark.len() <= MARK_BYTES_MAX, "the caller checks the mark");
-        let flags = u8::from(is_compressed) * COMPRESSED + u8::from(wants_reply) * WANTS_REPLY;
+        let flags = u8::from(is_compressed) * COMPRESSED
+            + u8::from(wishes.reply) * WANTS_REPLY
+            + u8::from(wishes.time) * WANTS_TIME;
         [&[TAG, flags, mark.len().to_le_bytes()[0]], mark].concat()
     }
 }

@@ -19,12 +19,53 @@ const FLAGS_AT: usize = 1 + 8 + 4;
 const HAS_DETAILS: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Encoding", into = "Encoding")]
 pub struct Details {
     /// Of the first operation. None if that was ordered before version 5, or for an ABCI application,
     /// which decides later what followers get.
     pub offset: Option<u64>,
     /// Whether the cluster takes compressed batches.
     pub may_compress: bool,
+    /// The agreed time in nanoseconds, if the annex has asked for it. Of all repeats, only those of an
+    /// id have it.
+    pub time: Option<u64>,
+}
+
+/// Details without a time take no byte for it.
+#[derive(Serialize, Deserialize)]
+struct Encoding(Option<u64>, Rest);
+
+#[derive(Serialize, Deserialize)]
+enum Rest {
+    MayNotCompress,
+    MayCompress,
+    Timed { may_compress: bool, time: u64 },
+}
+
+impl From<Details> for Encoding {
+    fn from(details: Details) -> Encoding {
+        let rest = match (details.time, details.may_compress) {
+            (Some(time), may_compress) => Rest::Timed { may_compress, time },
+            (None, true) => Rest::MayCompress,
+            (None, false) => Rest::MayNotCompress,
+        };
+        Encoding(details.offset, rest)
+    }
+}
+
+impl From<Encoding> for Details {
+    fn from(Encoding(offset, rest): Encoding) -> Details {
+        let (may_compress, time) = match rest {
+            Rest::MayNotCompress => (false, None),
+            Rest::MayCompress => (true, None),
+            Rest::Timed { may_compress, time } => (may_compress, Some(time)),
+        };
+        Details {
+            offset,
+            may_compress,
+            time,
+        }
+    }
 }
 
 /// What the new holder of a name learns.
@@ -49,9 +90,6 @@ pub enum Flaw {
 }
 
 impl Details {
-    /// The longest encoding.
-    pub const BYTES_MAX: usize = 1 + 10 + 1;
-
     /// The answer to an append without a name. It leaves out what does not fit: first the reply.
     pub fn answer(self, reply: AppendReply<'_>, bytes_max: usize) -> Vec<u8> {
         let details = prefixed(&[], &self);

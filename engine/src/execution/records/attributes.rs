@@ -97,19 +97,37 @@ pub(crate) fn check<'a>(list: &[u8], operations: impl Iterator<Item = &'a [u8]>)
 
 /// The entry of a record, without the number of plain records before it. Empty for a plain record.
 pub(crate) fn entry_of(record: &Record) -> Vec<u8> {
-    let is_null = record.value.is_none();
-    if record.key.is_none() && record.headers.is_empty() && !is_null {
+    entry_with(
+        record.key.as_deref(),
+        record.value.is_none(),
+        headers_of(record),
+    )
+}
+
+pub(crate) fn headers_of(record: &Record) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+    let headers = record.headers.iter();
+    headers.map(|(name, value)| (name.as_str(), value.as_deref()))
+}
+
+/// The same from the parts of a record.
+pub(crate) fn entry_with<'a>(
+    key: Option<&[u8]>,
+    is_null: bool,
+    headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>,
+) -> Vec<u8> {
+    let mut headers = headers.peekable();
+    if key.is_none() && headers.peek().is_none() && !is_null {
         return Vec::new();
     }
-    let length = |field: &Option<Vec<u8>>| field.as_ref().map_or(0, |bytes| bytes.len() + 1);
+    let length = |field: Option<&[u8]>| field.map_or(0, |bytes| bytes.len() + 1);
     let mut body = Vec::new();
-    write_number(2 * length(&record.key) + usize::from(is_null), &mut body);
-    body.extend(record.key.iter().flatten());
-    for (name, value) in &record.headers {
+    write_number(2 * length(key) + usize::from(is_null), &mut body);
+    body.extend_from_slice(key.unwrap_or_default());
+    for (name, value) in headers {
         write_number(name.len(), &mut body);
         body.extend_from_slice(name.as_bytes());
         write_number(length(value), &mut body);
-        body.extend(value.iter().flatten());
+        body.extend_from_slice(value.unwrap_or_default());
     }
     let mut entry = Vec::with_capacity(5 + body.len());
     write_number(body.len(), &mut entry);
@@ -118,7 +136,7 @@ pub(crate) fn entry_of(record: &Record) -> Vec<u8> {
 }
 
 /// Writes the entries of consecutive records as a list.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ListWriter {
     gap: usize,
 }

@@ -184,6 +184,7 @@ fn an_answer_gives_up_its_reply_before_its_offset() {
     let details = Details {
         offset: Some(300),
         may_compress: true,
+        time: None,
     };
     let bare = AppendReply {
         reply: None,

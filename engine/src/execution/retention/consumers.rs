@@ -11,7 +11,7 @@ use crate::execution::members::Members;
 use crate::execution::producers::wire::Place;
 use crate::types::ClientId;
 
-/// The most consumers of one client, and of all.
+/// The most consumers of one client, and of all, without groups.
 pub(super) const NAMES_MAX: usize = 256;
 pub(super) const ALL_NAMES_MAX: usize = 16_384;
 /// Each consumer keeps its newest digests, since its peers reach a place at other times.
@@ -132,6 +132,12 @@ impl Consumers {
             .collect()
     }
 
+    /// The consumers of this client, and those of all.
+    pub fn counts(&self, client: [u8; 16]) -> (usize, usize) {
+        let own = self.by_client.get(&client).copied();
+        (own.unwrap_or(0), self.all.len())
+    }
+
     /// Creates the consumer, or moves it.
     pub fn commit(
         &mut self,
@@ -139,14 +145,9 @@ impl Consumers {
         place: Place,
         digest: Option<String>,
         members: &Members,
-    ) -> Result<(), RetentionRefusal> {
+    ) {
         let mut consumer = match self.remove(id) {
             Some(known) => Arc::unwrap_or_clone(known),
-            None if self.all.len() >= ALL_NAMES_MAX
-                || self.by_client.get(&id.client) >= Some(&NAMES_MAX) =>
-            {
-                return Err(RetentionRefusal::TooManyNames);
-            }
             None => Consumer {
                 place,
                 reports: VecDeque::new(),
@@ -168,7 +169,6 @@ impl Consumers {
         }
         self.insert(id.clone(), Arc::new(consumer));
         self.compare(&id.name, place, members);
-        Ok(())
     }
 
     /// A replica has diverged unless its digest for this place has more witnesses than any other one.

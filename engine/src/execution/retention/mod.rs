@@ -6,6 +6,7 @@
 mod consumers;
 pub(crate) mod erasure;
 pub(crate) mod grace;
+pub(crate) mod groups;
 mod image;
 mod marks;
 mod requests;
@@ -22,6 +23,7 @@ use twostep_protocol::__private::Rule;
 use self::consumers::{CommitRate, Consumers};
 use self::erasure::Erasure;
 use self::grace::Graces;
+use self::groups::Groups;
 pub(crate) use self::image::{FRAME_PREFIX, RetentionFrame};
 use self::marks::{Mark, Marks, nanos, tick};
 use self::setting::{Retention, RetentionSetting, only_orders};
@@ -39,6 +41,7 @@ pub(crate) struct RetentionTable {
     head: Head,
     erasure: Erasure,
     consumers: Consumers,
+    groups: Groups,
     pub graces: Graces,
 }
 
@@ -109,6 +112,7 @@ impl RetentionTable {
     /// All requests of this decree are executed.
     pub fn on_decree(&mut self, decree: Decree, time: Timestamp, weight: Weight) {
         self.graces.expire(time);
+        self.age_groups(time);
         let head = &mut self.head;
         if head.marks.now.decree == 0 {
             head.unmarked = decree.0 - 1;
@@ -153,11 +157,13 @@ impl RetentionTable {
         for id in self.consumers.ids_of(|client| is_revoked(ClientId(client))) {
             self.delete(&id, grace_from);
         }
+        self.groups.drop_revoked(is_revoked);
     }
 
     /// Returns whether the consumer existed.
     fn delete(&mut self, id: &ConsumerId, grace_from: Option<Timestamp>) -> bool {
         let deleted = self.consumers.remove(id);
+        self.groups.on_deleted(id);
         if let Some((consumer, now)) = deleted.as_ref().zip(grace_from) {
             let expired = self.head.marks.expired.decree;
             self.graces.begin(id.clone(), consumer.place, now, expired);
@@ -210,10 +216,14 @@ impl RetentionTable {
 
     /// When an idle cluster needs a decree, so that its operations age.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        [self.next_tick(), self.graces.next_end()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.next_tick(),
+            self.graces.next_end(),
+            self.next_tick_of_groups(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     fn next_tick(&self) -> Option<Timestamp> {

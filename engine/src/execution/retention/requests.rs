@@ -3,6 +3,7 @@
 use twostep_protocol::__private::Rule;
 
 use super::RetentionTable;
+use super::consumers::{ALL_NAMES_MAX, NAMES_MAX};
 use super::setting::{AdminSignature, RetentionChange};
 use super::wire::{ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest};
 use crate::configuration::Configuration;
@@ -169,6 +170,9 @@ impl RetentionTable {
         if !is_valid(id, digest.as_deref()) {
             return Err(RetentionRefusal::Malformed);
         }
+        if self.groups.has(id) {
+            return Err(RetentionRefusal::Forbidden);
+        }
         let newest = context.decree.0 - 1;
         if place.decree > newest {
             return Err(RetentionRefusal::Beyond { newest });
@@ -178,8 +182,18 @@ impl RetentionTable {
             return Err(RetentionRefusal::Gone { expired });
         }
         self.head.rate.admit(id.client, context.time.0)?;
-        self.consumers.commit(id, place, digest, members)?;
+        if self.consumers.get(id).is_none() && !self.has_room(id.client) {
+            return Err(RetentionRefusal::TooManyNames);
+        }
+        self.consumers.commit(id, place, digest, members);
         self.graces.on_commit(id, place);
         Ok(())
+    }
+
+    /// Groups have limits of their own.
+    fn has_room(&self, client: [u8; 16]) -> bool {
+        let (own, all) = self.consumers.counts(client);
+        let (own_groups, all_groups) = self.groups.counts(client);
+        own - own_groups < NAMES_MAX && all - all_groups < ALL_NAMES_MAX
     }
 }

@@ -17,7 +17,8 @@ const RIVALS_MAX: usize = 3;
 impl<T> Fetcher<T> {
     /// Asks for the first items that nobody brings. Only the next item is exempt from the bounds.
     pub(super) fn ask_for_missing(&mut self, links: &mut impl Links, catalog: &impl Catalog) {
-        let wanted = self.next()..catalog.end();
+        let end = Some(self.bounds.ahead_end).filter(|end| self.next() < *end);
+        let wanted = self.next()..catalog.end().min(end.unwrap_or(u64::MAX));
         while let Some(missing) = self.covered().gaps(&wanted).next() {
             let sources = self.sources_for(missing.start).into_iter();
             let least_busy = |node: &NodeId| {

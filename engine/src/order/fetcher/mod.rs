@@ -61,6 +61,8 @@ pub(crate) struct Bounds {
     pub questions: usize,
     /// If not, it asks only for the piece that its owner waits for.
     pub reads_ahead: bool,
+    /// The owner expects to get the items from this one on elsewhere. They are fetched only once they are next.
+    pub ahead_end: u64,
 }
 
 impl Bounds {
@@ -69,6 +71,7 @@ impl Bounds {
         piece_bytes: PIECE_BYTES_MAX,
         questions: 16,
         reads_ahead: true,
+        ahead_end: u64::MAX,
     };
 
     /// A node of release 0.3.0 drops the fifth question of a peer.

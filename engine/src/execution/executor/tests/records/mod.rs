@@ -366,6 +366,7 @@ fn the_founders_choose_compression_and_a_restore_its_first_offset() {
     let founding = Founding {
         restored_at: Some(Duration::from_millis(1_800_000_000_500)),
         has_compression: true,
+        limits_operations: false,
     };
     let plain = cluster_of(5);
     let (model, members) = (plain.model(), plain.members().to_vec());
