@@ -138,7 +138,7 @@ impl HttpService {
         }))
     }
 
-    fn order(&self) -> Option<Arc<Order>> {
+    pub(crate) fn order(&self) -> Option<Arc<Order>> {
         match &*self.cluster.borrow() {
             Cluster::Connected(order, _) => Some(Arc::clone(order)),
             _ => None,

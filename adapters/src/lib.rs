@@ -6,7 +6,8 @@
 //! CometBFT client ─► rpc ──┘                         └─► abci ─► your application
 //! ```
 //!
-//! `order` lets any HTTP client append to the order and read it, whatever the state machine is.
+//! `order` lets any HTTP client append to the order and read it, whatever the state machine is. The feature
+//! `kafka` does the same for Kafka's clients in `twostep gateway`.
 //!
 //! The modules `redis`, `order`, `rpc`, `abci` and `objects` need the features `redis`, `order`, `http`, `abci` and `s3`. They have a crate
 //! of their own, so the engine knows none of their libraries, and a release build optimises them.
@@ -22,6 +23,12 @@ pub mod __private {
     pub use crate::order::position_events::PositionEvents;
     #[cfg(feature = "http")]
     pub use crate::rpc::health::watch_chain;
+
+    /// The Kafka port of a gateway.
+    #[cfg(feature = "kafka")]
+    pub mod kafka {
+        pub use crate::kafka::{Address, KafkaOptions, KafkaService, Tls};
+    }
 
     /// [`serve`](crate::redis::serve) with passwords that may change.
     ///
@@ -48,6 +55,8 @@ mod exchange;
 pub mod http_server;
 #[cfg(feature = "order")]
 mod http_service;
+#[cfg(feature = "kafka")]
+mod kafka;
 #[cfg(feature = "order")]
 mod metered;
 #[cfg(feature = "s3")]

@@ -1,5 +1,5 @@
-//! What the commands that create a cluster write into its first state: compression, and the time of a
-//! restore.
+//! What the commands that create a cluster write into its first state: compression, the limits for
+//! Kafka's clients, and the time of a restore.
 
 use std::time::UNIX_EPOCH;
 
@@ -8,6 +8,7 @@ use clap::Args;
 use twostep_engine::__private::records::Founding;
 use twostep_engine::__private::{Heritage, Rule};
 use twostep_engine::configuration::Configuration;
+use twostep_engine::node::testnet::TestnetPlan;
 use twostep_engine::node::tunables::StateMachineKind;
 
 use crate::exit::{Failure, Status};
@@ -43,6 +44,41 @@ impl CompressionFlag {
             usage("an ABCI application takes no compression; leave the flag out")
         );
         heritage.founding.has_compression = true;
+        Ok(())
+    }
+}
+
+#[derive(Args)]
+pub struct KafkaFlag {
+    /// Set the limits that Kafka's clients need: request_bytes_max to 2 MiB, and operation_bytes_max to
+    /// 8 MiB. Use it if any member will run `twostep gateway --kafka`. You can change both later with
+    /// `twostep cluster set`
+    #[arg(long)]
+    kafka: bool,
+}
+
+impl KafkaFlag {
+    /// Fails if the cluster cannot serve Kafka's clients.
+    pub fn apply(&self, heritage: &mut Heritage, plan: &mut TestnetPlan) -> Result<()> {
+        if !self.kafka {
+            return Ok(());
+        }
+        let (version, needed) = (heritage.version, Rule::Groups.since());
+        ensure!(
+            Rule::Groups.holds_in(version),
+            Failure(
+                Status::Usage,
+                format!(
+                    "--kafka: this needs protocol version {needed}, and the backup has version {version}; add --upgrade"
+                )
+            )
+        );
+        heritage.founding.limits_operations = true;
+        let limits = &mut plan.limits;
+        limits.request_bytes_max = limits
+            .request_bytes_max
+            .max(Founding::REQUEST_BYTES_FOR_KAFKA);
+        *limits = limits.with_room();
         Ok(())
     }
 }

@@ -1,47 +1,54 @@
-//! `twostep gateway`: serves Redis and HTTP clients until a signal ends it.
+//! `twostep gateway`: serves HTTP, Kafka and Redis clients until a signal ends it.
 
 #[cfg(feature = "order")]
 mod http;
+#[cfg(feature = "kafka")]
+mod kafka;
+mod kafka_flags;
 mod links;
+mod listening;
 #[cfg(not(feature = "order"))]
 mod no_http;
+#[cfg(not(feature = "kafka"))]
+mod no_kafka;
 mod positions;
 mod refusals;
 
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, OptionFuture, join, select};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use twostep_engine::__private::{
-    BearerToken, MachineKind, Revocation, SecretFile, SecretKind, Secrets, drain,
-};
+use twostep_engine::__private::{BearerToken, MachineKind, Revocation, drain};
 use twostep_engine::client::{Client, ClientOptions, ConnectError, SessionPool};
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
-use twostep_net::__private::tcp_listener;
 
 #[cfg(feature = "order")]
 use self::http::Http;
+#[cfg(feature = "kafka")]
+use self::kafka::{Kafka, KafkaPort};
+use self::kafka_flags::KafkaFlags;
+use self::listening::{Protection, follow_passwords, listen};
 #[cfg(not(feature = "order"))]
 use self::no_http::Http;
+#[cfg(not(feature = "kafka"))]
+use self::no_kafka::{Kafka, KafkaPort};
 use self::positions::Positions;
 use self::refusals::is_refused;
 use crate::connection::{self, Connection};
 use crate::interrupt::Interrupt;
 
-/// Connections that wait to be accepted.
-const BACKLOG: i32 = 4096;
 /// The stack of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 /// How often it looks for a signal.
@@ -67,6 +74,8 @@ pub struct GatewayArgs {
     /// gateway reads the file again when it changes. Health probes and /metrics need no token
     #[arg(long, value_name = "FILE", requires = "http", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
+    #[command(flatten)]
+    kafka: KafkaFlags,
     /// The format of server-sent `position` events. Change it only for an old consumer that ignores
     /// event types
     #[arg(long, value_name = "FORM", value_enum, default_value_t = Positions::Json)]
@@ -149,15 +158,16 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
         .transpose()?;
     let redis = args
         .redis
-        .map(|address| listen(address, password.is_some()));
+        .map(|address| listen(address, Protection::of(password.is_some())));
     let http = args
         .http
-        .map(|address| listen(address, args.http_token_file.is_some()));
+        .map(|address| listen(address, Protection::of(args.http_token_file.is_some())));
     let (redis, http) = (redis.transpose()?, http.transpose()?);
+    let kafka = KafkaPort::open(&args.kafka)?;
     let mut options = args.connection.options(&folder)?;
     // Each call has a session of its own. Only the write of a script shares it, with up to 16 releases before it.
     options.setup.tuning.window = if redis.is_some() { 17 } else { 1 };
-    if http.is_some() {
+    if http.is_some() || kafka.is_some() {
         // A read waits this long, and an application is slower than the store.
         options.setup.tuning.retry = Duration::from_secs(1);
     }
@@ -184,9 +194,10 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
             sleep(LOOK_EVERY).await;
         }
     };
-    let waiting = http.as_mut().filter(|_| !args.require_cluster);
+    let may_wait = (http.is_some() || kafka.is_some()) && !args.require_cluster;
     let f = folder.cluster.configuration.f();
-    let client = match select(pin!(connect(options, f, waiting)), pin!(interrupted)).await {
+    let connected = connect(options, f, may_wait, http.as_mut());
+    let client = match select(pin!(connected), pin!(interrupted)).await {
         Either::Left((client, _)) => client?,
         Either::Right(_) => return Ok(ExitCode::SUCCESS),
     };
@@ -199,10 +210,14 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
             "--empty-blocks: this needs an ABCI application, but the cluster runs {kind}"
         );
     }
+    ensure!(
+        kafka.is_none() || machine != Some(MachineKind::Abci),
+        "--kafka: the cluster runs an ABCI application, whose appends have no offsets; use its RPC"
+    );
     if let Some(listener) = redis {
         let address = listener.local_addr()?;
         match connection::check_store(sessions.client(), machine).await {
-            Err(why) if http.is_none() => return Err(why.context("--redis")),
+            Err(why) if http.is_none() && kafka.is_none() => return Err(why.context("--redis")),
             Err(why) => {
                 warn!("--redis: {why}");
                 tokio::spawn(refuse_redis(listener, format!("-ERR {why}\r\n")));
@@ -221,31 +236,42 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
     if let Some(http) = &mut http {
         http.on_connected(&sessions, &folder, (args.empty_blocks, &args.cors_origin))?;
     }
+    let kafka = OptionFuture::from(kafka.map(|port| port.serve(&sessions, http.as_ref())));
+    let kafka = kafka.await.transpose()?;
     follow_nodes(&mut folder, &sessions, &interrupt).await;
     // A call may wait for a session, and then for its answer.
     let patience = args.connection.timeout * 2;
-    if let Some(http) = http {
-        let _ = timeout(patience, http.end()).await;
-    }
+    let http = OptionFuture::from(http.map(Http::end));
+    let _ = timeout(
+        patience,
+        join(http, OptionFuture::from(kafka.map(Kafka::end))),
+    )
+    .await;
     let _ = timeout(patience, drain(&sessions)).await;
     sleep(FLUSHED_WITHIN).await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// With HTTP it waits for the end of an outage or of a refusal, because its probes tell of that.
-async fn connect(options: ClientOptions, f: usize, mut http: Option<&mut Http>) -> Result<Client> {
+/// With `may_wait` it waits for the end of an outage or of a refusal. The probes of `http` tell of that.
+async fn connect(
+    options: ClientOptions,
+    f: usize,
+    may_wait: bool,
+    mut http: Option<&mut Http>,
+) -> Result<Client> {
     loop {
-        match (Client::connect(options.clone()).await, &mut http) {
-            (Err(ref error @ ConnectError::Unreachable(ref missing)), Some(http)) => {
+        match Client::connect(options.clone()).await {
+            Err(ref error @ ConnectError::Unreachable(ref missing)) if may_wait => {
                 if is_refused(missing, f) {
                     warn!("the nodes refuse this gateway, so it waits: {error}");
-                    http.on_refused(Revocation::among(missing));
+                    http.iter()
+                        .for_each(|it| it.on_refused(Revocation::among(missing)));
                 } else {
                     warn!("the gateway waits: {error}");
-                    http.on_unreachable();
+                    http.iter_mut().for_each(|it| it.on_unreachable());
                 }
             }
-            (connected, _) => return Ok(connected?),
+            connected => return Ok(connected?),
         }
     }
 }
@@ -276,22 +302,4 @@ async fn refuse_redis(listener: TcpListener, error: String) {
             Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
-}
-
-fn listen(address: SocketAddr, has_secret: bool) -> Result<TcpListener> {
-    let is_loopback = address.ip().to_canonical().is_loopback();
-    if !is_loopback && has_secret {
-        warn!(
-            "clients send their secret to {address} in the clear; put a proxy with TLS in front of it"
-        );
-    } else if !is_loopback {
-        warn!("anybody who reaches {address} acts as this client; prefer 127.0.0.1");
-    }
-    let listener = tcp_listener(address, BACKLOG).and_then(TcpListener::from_std);
-    listener.with_context(|| format!("cannot listen at {address}"))
-}
-
-fn follow_passwords(path: &Path) -> Result<Secrets> {
-    let file = SecretFile::read(path, SecretKind::Password)?;
-    Ok(Secrets::following(file)?)
 }

@@ -15,7 +15,7 @@ use twostep_engine::quorum::FaultModel;
 
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, snapshot_bytes};
 use crate::exit::{Failure, Status};
-use crate::founding::{self, CompressionFlag};
+use crate::founding::{self, CompressionFlag, KafkaFlag};
 
 // `restore` and `migrate` share the flags of `cluster`. They lack `--order`, because they continue
 // what the old cluster was.
@@ -28,6 +28,8 @@ pub struct NewTestnetArgs {
     order: bool,
     #[command(flatten)]
     compression: CompressionFlag,
+    #[command(flatten)]
+    kafka: KafkaFlag,
     /// In mode fab or crash: make learners and acceptors separate nodes, so that no acceptor runs the
     /// state machine. This is the architecture of "Fast Byzantine Paxos". Use it to run the
     /// acceptors on small machines. It turns --tentative off
@@ -130,6 +132,7 @@ pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
     }
     let machine = plan.options.state_machine;
     args.compression.apply(&mut heritage, machine)?;
+    args.kafka.apply(&mut heritage, &mut plan)?;
     let made = create_in_layout(&cluster.dir, &plan, layout, &heritage);
     let configuration = made.context("no cluster was made")?;
     cluster.print_next_steps(&plan, &configuration);

@@ -123,7 +123,9 @@ async fn append_body(
     let appended = append_or_quota(&order.sessions, &operation, key).await;
     let (appended, offset) =
         appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
-    count(order, began, usize::from(!appended.is_repeat));
+    order
+        .metrics
+        .count_append(began, usize::from(!appended.is_repeat));
     Ok(Place {
         repeat: appended.is_repeat,
         ..Place::new(appended.cursor, offset, appended.reply)
@@ -137,11 +139,9 @@ async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Respons
     let _passed_on = pass_on(head)?;
     let appended = order.sessions.append_records(&records, key).await;
     let appended = appended.map_err(|error| Failure::of_batch(error).explained(&order.sessions))?;
-    count(
-        order,
-        began,
-        if appended.is_repeat { 0 } else { records.len() },
-    );
+    order
+        .metrics
+        .count_append(began, if appended.is_repeat { 0 } else { records.len() });
     let places = Places::new(
         appended.first,
         appended.offset,
@@ -160,14 +160,6 @@ fn pass(exchange: &Exchange) -> Result<PassedOn<'_>, Problem> {
     exchange
         .pass_on()
         .ok_or_else(|| Problem::unavailable(USED_UP))
-}
-
-pub(super) fn count(order: &Order, began: Instant, operations: usize) {
-    order.metrics.appended.inc_by(operations as u64);
-    order
-        .metrics
-        .append_seconds
-        .observe(began.elapsed().as_secs_f64());
 }
 
 /// The caller still has to compare the operations with `bytes_max`.

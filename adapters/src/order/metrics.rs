@@ -7,6 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use tokio::time::Instant;
 use twostep_engine::__private::resident_bytes;
 use twostep_engine::Decree;
 use twostep_engine::node::cpu_seconds;
@@ -22,10 +23,12 @@ struct Request {
 #[derive(Debug)]
 pub(crate) struct Metrics {
     requests: Family<Request, Counter>,
-    pub(super) appended: Counter,
-    pub(super) append_seconds: Histogram,
+    appended: Counter,
+    append_seconds: Histogram,
     pub(super) streams: Gauge,
-    pub(super) streamed: Counter,
+    pub streamed: Counter,
+    #[cfg(feature = "kafka")]
+    pub kafka: std::sync::OnceLock<crate::kafka::metrics::KafkaMetrics>,
 }
 
 impl Default for Metrics {
@@ -36,6 +39,8 @@ impl Default for Metrics {
             append_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
             streams: Gauge::default(),
             streamed: Counter::default(),
+            #[cfg(feature = "kafka")]
+            kafka: std::sync::OnceLock::new(),
         }
     }
 }
@@ -49,6 +54,12 @@ impl Metrics {
         self.requests
             .get_or_create(&Request { route, status })
             .inc();
+    }
+
+    /// Counts a successful append. A repeat has no operations.
+    pub fn count_append(&self, began: Instant, operations: usize) {
+        self.appended.inc_by(operations as u64);
+        self.append_seconds.observe(began.elapsed().as_secs_f64());
     }
 
     /// `newest` is None unless the cluster answers, and `missing_links` until it has connected.
@@ -94,7 +105,7 @@ impl Metrics {
         );
         all.register(
             "appended_operations",
-            "Operations whose append got status 200, without repeats",
+            "Operations whose append was acknowledged, without repeats",
             self.appended.clone(),
         );
         all.register(
@@ -105,7 +116,7 @@ impl Metrics {
         all.register("streams", "Open streams of the order", self.streams.clone());
         all.register(
             "streamed_operations",
-            "Operations that all streams have sent",
+            "Operations that all streams and Kafka fetches have sent",
             self.streamed.clone(),
         );
         all.register(
@@ -118,6 +129,10 @@ impl Metrics {
             "Resident memory of the process",
             ConstGauge::new(resident_bytes() as f64),
         );
+        #[cfg(feature = "kafka")]
+        if let Some(kafka) = self.kafka.get() {
+            kafka.register(&mut all);
+        }
         prometheus_text::encode(&mut text, &all).expect("a string takes all text");
         text
     }

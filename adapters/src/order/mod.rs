@@ -48,6 +48,8 @@ pub(crate) use self::appending::append_one;
 use self::problem::Problem;
 pub(crate) use self::shared::Order;
 pub(crate) use self::streaming::refusal_of_stream;
+#[cfg(feature = "kafka")]
+pub(crate) use self::{piece::Piece, place::Place, source::Source};
 
 /// The routes below `/order`, for [`crate::http_server::serve`].
 pub fn routes(sessions: Arc<SessionPool>) -> Router {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use twostep_engine::__private::order::{held_bytes, passed, served, set_window};
+use twostep_engine::__private::order::{held_bytes, passed, read_ahead_to, served, set_window};
 use twostep_engine::{Decree, FollowError, Follower};
 
 use super::lease::Lease;
@@ -45,7 +45,13 @@ impl<'a> OwnFollower<'a> {
     }
 
     /// Waits for a piece that ends behind this place. None if the stream must give up this follower.
-    pub async fn after(&mut self, place: Place) -> Result<Option<Arc<Piece>>, FollowError> {
+    /// It reads ahead only up to the decree `last`.
+    pub async fn after(
+        &mut self,
+        place: Place,
+        last: Option<Decree>,
+    ) -> Result<Option<Arc<Piece>>, FollowError> {
+        read_ahead_to(&mut self.follower, last);
         loop {
             self.piece.take_if(|piece| piece.end <= place);
             if !self.fit() {

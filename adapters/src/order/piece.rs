@@ -10,12 +10,14 @@ use super::names::NameCache;
 use super::place::Place;
 use super::slice::{Fields, Layout, Slice, render};
 
-pub(super) struct Piece {
+pub(crate) struct Piece {
     pub excerpt: Excerpt,
     /// By `Fields`. Without one, each stream renders its own slices, one at a time.
     texts: [Option<Vec<Slice>>; Fields::ALL.len()],
     bytes: usize,
     pub last_operation: Option<Place>,
+    /// The offset that follows that operation.
+    pub(super) next_offset: Option<u64>,
     /// No operation up to here is missing behind it.
     pub end: Place,
 }
@@ -26,7 +28,9 @@ impl Piece {
         let excerpt = Excerpt::read(follower).await?;
         let last = excerpt.entries().last();
         let last_operation = last.map(|one| Place(one.decree, one.index));
+        let next_offset = last.and_then(|one| Some(one.offset? + 1));
         Ok(Piece {
+            next_offset,
             bytes: size_of::<Piece>() + excerpt.bytes(),
             excerpt,
             texts: Default::default(),
@@ -41,7 +45,7 @@ impl Piece {
     }
 
     /// Renders its text once for all streams, unless the piece would exceed `bytes_max`.
-    pub fn share_text(
+    pub(super) fn share_text(
         &mut self,
         client: &Client,
         names: &NameCache,
@@ -60,7 +64,7 @@ impl Piece {
     }
 
     /// The text for a reader that has all up to `place`, and `begun_bytes` of the next operation.
-    pub fn slices<'a>(
+    pub(super) fn slices<'a>(
         &'a self,
         client: &'a Client,
         names: &NameCache,

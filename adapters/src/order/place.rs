@@ -4,7 +4,7 @@ use twostep_engine::{Client, Cursor, Decree};
 
 /// A point in the order: behind the operation with this index, or behind a whole decree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(pub Decree, pub u32);
+pub(crate) struct Place(pub Decree, pub u32);
 
 impl Place {
     pub fn of(cursor: Cursor) -> Place {

@@ -31,16 +31,16 @@ const TAIL_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct Order {
     pub sessions: Arc<SessionPool>,
     pub(super) streams: Arc<Semaphore>,
-    large_reads: Semaphore,
+    pub large_reads: Semaphore,
     pub(super) commits: CommitJoiner,
     pub(super) ends: Ends,
     pub(super) leases: LeasePool,
     pub(super) tail: SharedTail,
-    pub(super) sequencer: Sequencer,
+    pub sequencer: Sequencer,
     pub newest: Newest,
-    pub(super) metrics: Arc<Metrics>,
+    pub metrics: Arc<Metrics>,
     /// Whether the gateway ends.
-    pub(super) is_ending: watch::Sender<bool>,
+    pub is_ending: watch::Sender<bool>,
 }
 
 impl Order {

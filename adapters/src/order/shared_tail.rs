@@ -40,7 +40,7 @@ pub(super) struct SharedTail {
 
 pub(super) struct Subscription {
     pub pieces: watch::Receiver<Pieces>,
-    _demand: Arc<()>,
+    _demand: Option<Arc<()>>,
 }
 
 #[derive(Default)]
@@ -54,6 +54,8 @@ pub(super) struct Pieces {
     /// Each stream holds the one for its `Fields`.
     demands: [Arc<()>; Fields::ALL.len()],
     last_operation: Option<Place>,
+    /// The offset that follows that operation.
+    pub next_offset: Option<u64>,
     /// The foremost stream has all operations up to here.
     foremost: watch::Sender<Place>,
     /// The newest decree that a quorum has named after a pause.
@@ -64,6 +66,11 @@ impl Pieces {
     /// Whether all that follows this place is here, or will come.
     pub fn covers(&self, place: Place) -> bool {
         self.start.is_some_and(|start| start <= place)
+    }
+
+    /// The last decree that a stream must fetch by itself. None while the follower has not begun.
+    pub fn last_uncovered(&self) -> Option<Decree> {
+        self.start.map(|start| start.0)
     }
 
     pub fn after(&self, place: Place) -> Option<&Arc<Piece>> {
@@ -110,6 +117,7 @@ impl Pieces {
         // In protocol version 1 a piece may lie within one operation.
         piece.end = piece.end.max(self.end().unwrap_or_default());
         self.last_operation = self.last_operation.max(piece.last_operation);
+        self.next_offset = self.next_offset.max(piece.next_offset);
         self.bytes += piece.bytes();
         self.kept.push_back(Arc::new(piece));
         while self.is_too_large() {
@@ -144,8 +152,9 @@ impl SharedTail {
         }
     }
 
-    /// `resumes_after`: a stream without an end has all decrees up to this one.
-    pub fn subscribe(&self, fields: Fields, resumes_after: Option<Decree>) -> Subscription {
+    /// `resumes_after`: a stream without an end has all decrees up to this one. A reader without
+    /// `fields` needs no text.
+    pub fn subscribe(&self, fields: Option<Fields>, resumes_after: Option<Decree>) -> Subscription {
         let receiver = self.pieces.subscribe();
         if self
             .pieces
@@ -161,7 +170,7 @@ impl SharedTail {
         }
         Subscription {
             pieces: receiver,
-            _demand: Arc::clone(&self.pieces.borrow().demands[fields as usize]),
+            _demand: fields.map(|it| Arc::clone(&self.pieces.borrow().demands[it as usize])),
         }
     }
 

@@ -18,7 +18,7 @@ use super::shared::Order;
 use super::shared_tail::{Pieces, Subscription};
 use super::start::Start;
 
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     tail: Subscription,
     history: History<'a>,
 }
@@ -33,7 +33,7 @@ struct History<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub fn new(order: &'a Order, tail: Subscription, start: Start<'a>) -> Source<'a> {
+    pub(super) fn new(order: &'a Order, tail: Subscription, start: Start<'a>) -> Source<'a> {
         let seeks_oldest = start.oldest.is_some() && start.place.0 == Decree::NONE;
         let own = start.oldest.and_then(|follower| {
             let lease = order.leases.lease(0).now_or_never()?;
@@ -46,6 +46,24 @@ impl<'a> Source<'a> {
             seeks_oldest,
         };
         Source { tail, history }
+    }
+
+    /// For a reader that needs no text, and has all up to a place that the order has reached.
+    #[cfg(feature = "kafka")]
+    pub fn behind(order: &'a Order, place: Place) -> Source<'a> {
+        let whole = Decree(place.0.0 - u64::from(place < Place::behind(place.0)));
+        let start = Start {
+            place,
+            reached: place.0,
+            oldest: None,
+        };
+        Source::new(order, order.tail.subscribe(None, Some(whole)), start)
+    }
+
+    /// The offset that follows the newest operation of the shared tail.
+    #[cfg(feature = "kafka")]
+    pub fn next_offset(&self) -> Option<u64> {
+        self.tail.pieces.borrow().next_offset
     }
 
     /// The newest decree that the shared tail knows of.
@@ -76,8 +94,10 @@ impl<'a> Source<'a> {
                     None => continue,
                 }
             }
+            let last = tail.borrow().last_uncovered();
             let covered = pin!(async { drop(tail.wait_for(|it| it.covers(place)).await) });
-            if let Either::Left((piece, _)) = select(pin!(self.history.after(place)), covered).await
+            if let Either::Left((piece, _)) =
+                select(pin!(self.history.after(place, last)), covered).await
             {
                 return piece;
             }
@@ -95,11 +115,16 @@ impl<'a> Source<'a> {
 }
 
 impl History<'_> {
-    async fn after(&mut self, place: Place) -> Result<Arc<Piece>, FollowError> {
+    /// The shared tail has the decrees after `last`.
+    async fn after(
+        &mut self,
+        place: Place,
+        last: Option<Decree>,
+    ) -> Result<Arc<Piece>, FollowError> {
         let client = self.order.sessions.client();
         loop {
             if let Some(own) = &mut self.own
-                && let Some(piece) = own.after(place).await?
+                && let Some(piece) = own.after(place, last).await?
             {
                 return Ok(piece);
             }

@@ -73,7 +73,9 @@ impl<'a> Stream<'a> {
         outlet: &'a Outlet,
     ) -> Result<Stream<'a>, Problem> {
         let client = order.sessions.client();
-        let tail = order.tail.subscribe(wish.fields, wish.resumes_after());
+        let tail = order
+            .tail
+            .subscribe(Some(wish.fields), wish.resumes_after());
         // These may wait for a quorum, so they come before the stream holds any memory.
         if wish.fields == Fields::Details {
             order.tail.names.renew().await;

@@ -25,7 +25,7 @@ use super::founders::{self, OwnedKeys};
 use super::ownership::Ownership;
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 use crate::backup::progress;
-use crate::founding::{self, CompressionFlag};
+use crate::founding::{self, CompressionFlag, KafkaFlag};
 use crate::restore::RestoreFlags;
 
 #[derive(Args)]
@@ -51,6 +51,8 @@ pub struct NewArgs {
     only_orders: bool,
     #[command(flatten)]
     compression: CompressionFlag,
+    #[command(flatten)]
+    kafka: KafkaFlag,
     /// The consensus protocol. It determines which faults the cluster tolerates, and how many nodes
     /// it needs
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
@@ -152,6 +154,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     heritage.only_orders = args.only_orders;
     let machine = plan.options.state_machine;
     args.compression.apply(&mut heritage, machine)?;
+    args.kafka.apply(&mut heritage, &mut plan)?;
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }

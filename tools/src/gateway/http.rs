@@ -43,6 +43,11 @@ impl Http {
         })
     }
 
+    #[cfg(feature = "kafka")]
+    pub fn service(&self) -> &HttpService {
+        &self.service
+    }
+
     pub fn on_unreachable(&mut self) {
         self.service.on_unreachable();
         self.announce();

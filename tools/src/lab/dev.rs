@@ -61,9 +61,20 @@ pub struct DevArgs {
     /// --pin, but none for load or faults
     #[arg(long, conflicts_with_all = flags_of_load_test())]
     order: bool,
-    /// With --order: the port of the gateway on 127.0.0.1. Use 0 for any free port
+    /// With --order: the gateway's HTTP port. Use 0 for any free port
     #[arg(long, value_name = "PORT", default_value_t = 26_657, requires = "order", conflicts_with_all = flags_of_load_test())]
     port: u16,
+    /// With --order: also serve Kafka's clients, at this port [default: 9092]
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "9092", requires = "order", conflicts_with_all = flags_of_load_test())]
+    kafka: Option<u16>,
+    /// With --order: the address on which the gateway and the page listen. Use 0.0.0.0 in a container.
+    /// Anyone who can reach it can append, and can kill nodes
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1", requires = "order", conflicts_with_all = flags_of_load_test())]
+    listen: std::net::IpAddr,
+    /// With --kafka: the address at which Kafka's clients reach the gateway. Set it behind a port mapping,
+    /// or for clients in other containers [default: that of --listen, and localhost in place of 0.0.0.0]
+    #[arg(long, value_name = "HOST:PORT", requires = "kafka")]
+    kafka_advertise: Option<String>,
     /// With --order: keep the cluster in this directory, and continue from it after a restart. The
     /// cluster keeps its mode, f and transport
     /// [default: a temporary directory]

@@ -21,7 +21,7 @@ use twostep_engine::__private::records::Content;
 use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
 
 use self::target::{Name, append_head, check_no_parameters};
-use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
+use super::appending::{Place, Places, check_write, pass_on, read, read_batch};
 use super::edition::Edition;
 use super::failure::Failure;
 use super::listing::Listing;
@@ -210,8 +210,7 @@ async fn produce(
     let ended = order.sequencer.append(head, content).await;
     let produced = ended.ok_or_else(Problem::ending)?;
     let produced = produced.map_err(|error| Failure::from(error).explained(&order.sessions))?;
-    count(
-        order,
+    order.metrics.count_append(
         began,
         if produced.is_repeat {
             0

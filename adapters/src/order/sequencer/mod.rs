@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{self, Either, maybe_done, select};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use twostep_engine::__private::producers::{Generation, NamedAppend, Names, Produced};
@@ -27,7 +27,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// All lanes together begin at most this many reads in each `POLL_PAUSE_MIN`.
 const POLLS_MAX: usize = 2;
 
-pub(super) struct Sequencer {
+pub(crate) struct Sequencer {
     sessions: Arc<SessionPool>,
     is_ending: watch::Sender<bool>,
     /// A lane lives while it has appends.
@@ -64,12 +64,23 @@ impl Sequencer {
         head: NamedAppend<'_>,
         content: &Content<'_>,
     ) -> Option<Result<Produced, ProducerError>> {
+        self.append_until(head, content, future::pending()).await
+    }
+
+    /// The same, but it also stops waiting for missing appends once `give_up` has ended.
+    pub async fn append_until(
+        &self,
+        head: NamedAppend<'_>,
+        content: &Content<'_>,
+        give_up: impl Future<Output = ()>,
+    ) -> Option<Result<Produced, ProducerError>> {
         let deadline = Instant::from_std(self.sessions.deadline());
+        let mut patience = pin!(maybe_done(timeout_at(deadline, give_up)));
         let mut pending = self.enter(head, content.count());
         let mut is_in_flight = pending.ticket.tries > 0;
         loop {
             if !is_in_flight
-                && let Err(refusal) = self.unless_ending(pending.begin_try(deadline)).await?
+                && let Err(refusal) = self.unless_ending(pending.begin_try(&mut patience)).await?
             {
                 return Some(Err(refusal));
             }
@@ -153,10 +164,13 @@ impl Sequencer {
 }
 
 impl Pending<'_> {
-    /// Waits until the append may be sent. One that was never sent gets a try at the deadline, so that
+    /// Waits until the append may be sent. One that was never sent gets a try when `patience` ends, so that
     /// the `next` in its answer is not older than the request.
-    async fn begin_try(&mut self, deadline: Instant) -> Result<(), ProducerError> {
-        let is_late = timeout_at(deadline, self.wait()).await.is_err();
+    async fn begin_try(&mut self, patience: impl Future<Output = ()>) -> Result<(), ProducerError> {
+        let is_late = matches!(
+            select(pin!(self.wait()), pin!(patience)).await,
+            Either::Right(_)
+        );
         self.sequencer
             .in_lane(&self.holder, |lane| match lane.step(&self.ticket) {
                 Step::Fenced => Err(ProducerError::Fenced),

@@ -19,6 +19,12 @@ pub struct Gateway {
     process: Process,
     folder: PathBuf,
     pub address: String,
+    /// With the flag `--kafka`.
+    #[cfg_attr(
+        not(feature = "ops"),
+        expect(dead_code, reason = "only the server has that flag")
+    )]
+    pub kafka_address: Option<String>,
 }
 
 impl Gateway {
@@ -32,14 +38,18 @@ impl Gateway {
             log_to(command.arg(folder), &folder.join(LOG_FILE))?;
             spawn(command.stdin(Stdio::piped()).stdout(writer), "the gateway")?
         };
-        // Within its timeout the gateway prints this line, or exits.
-        let mut ready = String::new();
-        BufReader::new(output).read_line(&mut ready)?;
-        let address = ready.split_whitespace().last();
+        // Within its timeout the gateway prints a line for each port, or exits.
+        let mut lines = BufReader::new(output).lines();
+        let mut ready = || -> Result<String> {
+            let line = lines.next().transpose()?.unwrap_or_default();
+            let address = line.split_whitespace().last();
+            Ok(address.ok_or_else(|| exit_error(folder))?.to_owned())
+        };
         Ok(Gateway {
             process,
             folder: folder.to_owned(),
-            address: address.ok_or_else(|| exit_error(folder))?.to_owned(),
+            address: ready()?,
+            kafka_address: flags.contains(&"--kafka").then(ready).transpose()?,
         })
     }
 

@@ -140,6 +140,7 @@ impl Directory {
             .arg(format!("--base-port={base_port}"))
             .args(shape)
             .args(args.compression.then_some("--compression"))
+            .args(args.kafka.map(|_| "--kafka"))
             .args(options.flags_to_save())
             .current_dir(&self.path)
             .output()?;

@@ -8,13 +8,13 @@ mod options;
 mod shape;
 mod view;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use axum::extract::State;
 use axum::http::header::CONTENT_SECURITY_POLICY;
 use axum::http::{HeaderMap, StatusCode};
@@ -42,10 +42,11 @@ const STATUS_EVERY: Duration = Duration::from_millis(500);
 
 /// Serves until `q`, a signal or the end of `--for`.
 pub fn run(args: &DevArgs) -> Result<()> {
-    let gateway_address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
+    let gateway_address = SocketAddr::new(args.listen, args.port);
     let page_address = args.page.unwrap_or_else(|| page_beside(gateway_address));
     check_free(gateway_address, "--port")?;
     check_free(page_address, "--page")?;
+    let gateway_flags = gateway_flags(args)?;
     let options = Options::new(&args.cluster.tunables)?;
 
     let interrupt = Interrupt::install()?;
@@ -57,11 +58,19 @@ pub fn run(args: &DevArgs) -> Result<()> {
         return Ok(());
     }
     let viewer = Viewer::connect(&directory)?;
-    let gateway = Gateway::start(&directory.client(), gateway_address, &["--require-cluster"])?;
+    let gateway_flags = Vec::from_iter(gateway_flags.iter().map(String::as_str));
+    let gateway = Gateway::start(&directory.client(), gateway_address, &gateway_flags)?;
     let (url, buttons) = page::serve(page_address, directory.path(), routes(viewer))?;
 
     let screen = Screen::open(true);
-    print_commands(&screen, &directory, &gateway.address);
+    print_commands(&screen, &directory, &reachable(&gateway.address));
+    if let Some(address) = args
+        .kafka_advertise
+        .as_ref()
+        .or(gateway.kafka_address.as_ref())
+    {
+        print_kafka_commands(&screen, &reachable(address));
+    }
     if let Some(lines) = nodes.in_words() {
         screen.whole_line(&lines);
     }
@@ -131,6 +140,32 @@ fn page_beside(gateway: SocketAddr) -> SocketAddr {
     SocketAddr::new(gateway.ip(), gateway.port().saturating_sub(1))
 }
 
+fn gateway_flags(args: &DevArgs) -> Result<Vec<String>> {
+    let mut flags = vec!["--require-cluster".to_owned()];
+    let Some(port) = args.kafka else {
+        return Ok(flags);
+    };
+    ensure!(
+        cfg!(feature = "kafka"),
+        "--kafka: build twostep with `--features kafka`"
+    );
+    let address = SocketAddr::new(args.listen, port);
+    check_free(address, "port with --kafka PORT")?;
+    let usual = (args.listen.is_unspecified() && port > 0).then(|| format!("localhost:{port}"));
+    let advertised = args.kafka_advertise.clone().or(usual);
+    flags.extend(["--kafka".to_owned(), address.to_string()]);
+    flags.extend(advertised.map(|it| format!("--kafka-advertise={it}")));
+    Ok(flags)
+}
+
+/// How a client on this machine names a port that may listen on all addresses.
+fn reachable(address: &str) -> String {
+    match address.parse::<SocketAddr>() {
+        Ok(it) if it.ip().is_unspecified() => format!("localhost:{}", it.port()),
+        _ => address.to_owned(),
+    }
+}
+
 /// Reports a port that is in use before anything is created.
 fn check_free(address: SocketAddr, flag: &str) -> Result<()> {
     TcpListener::bind(address).map(drop).with_context(|| {
@@ -153,6 +188,14 @@ append: curl -d hello {gateway}/order
 read:   curl -N '{gateway}/order?from=oldest'
 follow: {binary} client follow --from oldest --cluster {client}
 status: {binary} status --dir {path}"
+    ));
+}
+
+fn print_kafka_commands(screen: &Screen, broker: &str) {
+    screen.whole_line(&format!(
+        "kafka:  bootstrap.servers={broker}, topic order
+        echo hello | kcat -P -b {broker} -t order
+        kcat -C -b {broker} -t order"
     ));
 }
 
