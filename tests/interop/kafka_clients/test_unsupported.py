@@ -8,7 +8,7 @@ from service import as_produced, differs_from_kafka, empty_topic
 
 OUTCOMES = {
     "ordinary member": r"^no error$",
-    "static member": r"^UnsupportedVersionException: .*(group\.instance\.id|groupInstanceId)",
+    "static member": r"^UnsupportedProtocolFieldException: .*GroupInstanceId",
     "new group protocol": r"^UnsupportedVersionException: .*CONSUMER",
     "consume another topic": r"^TopicAuthorizationException: .*other",
     "produce to another topic": r"^TopicAuthorizationException: .*other",
