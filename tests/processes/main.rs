@@ -26,6 +26,7 @@ mod founding;
 mod full_disks;
 mod greedy;
 mod jobs;
+mod kafka;
 mod keeping;
 mod lanes;
 mod lasting;

@@ -210,14 +210,27 @@ fn a_reader_that_holds_up_the_shared_follower_holds_up_no_other_caller() {
 
 #[test]
 fn streams_that_resume_at_a_new_gateway_fetch_their_backlog_once() {
-    const OPERATIONS: usize = 5;
+    let copies = copies_of_backlog(5, 0);
+    assert!((1.0..10.0).contains(&copies), "{copies} copies");
+}
+
+/// Each of them needs three operations that the shared tail lacks, which makes 2.4 copies in all.
+#[test]
+fn streams_that_resume_just_before_the_shared_tail_fetch_only_what_it_lacks() {
+    let copies = copies_of_backlog(40, 3);
+    assert!((1.0..5.0).contains(&copies), "{copies} copies");
+}
+
+/// How often the nodes send a backlog to a new gateway with 20 streams. The first one resumes `ahead`
+/// operations after the others.
+fn copies_of_backlog(operations: usize, ahead: usize) -> f64 {
     const BYTES: usize = 100_000;
     let ops = base_port(4);
     let mut testnet = Testnet::running(4, &format!("--order --ops 127.0.0.1:{ops}"));
     let (_, port) = gateway(&mut testnet);
-    let first = append(port, "first", b"")["cursor"].take();
-    for key in 0..OPERATIONS {
-        append(port, &key.to_string(), &vec![7; BYTES]);
+    let mut cursors = vec![append(port, "first", b"")["cursor"].take()];
+    for key in 0..operations {
+        cursors.push(append(port, &key.to_string(), &vec![7; BYTES])["cursor"].take());
     }
     let sent_by_nodes = || -> f64 {
         std::thread::sleep(twostep_engine::node::ops::FRESH_FOR);
@@ -231,16 +244,17 @@ fn streams_that_resume_at_a_new_gateway_fetch_their_backlog_once() {
     };
     let (_, port) = gateway(&mut testnet);
     let before = sent_by_nodes();
-    let query = format!("from={}", first.as_str().unwrap());
-    let resume = |_| {
-        let mut stream = lines(port, &query, "");
-        assert_eq!(stream.by_ref().take(OPERATIONS).count(), OPERATIONS);
+    let resume = |number| {
+        let passed = if number == 0 { ahead } else { 0 };
+        let mut stream = lines(
+            port,
+            &format!("from={}", cursors[passed].as_str().unwrap()),
+            "",
+        );
+        let left = operations - passed;
+        assert_eq!(stream.by_ref().take(left).count(), left);
         stream
     };
-    let streams = Vec::from_iter((0..20).map(resume));
-    let copies = (sent_by_nodes() - before) / (OPERATIONS * BYTES) as f64;
-    assert!(
-        (1.0..streams.len() as f64 / 2.0).contains(&copies),
-        "{copies} copies"
-    );
+    let _streams = Vec::from_iter((0..20).map(resume));
+    (sent_by_nodes() - before) / (operations * BYTES) as f64
 }

@@ -42,6 +42,8 @@ impl FromStr for Address {
         let host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
             Some(inner) if inner.parse::<Ipv6Addr>().is_ok() => inner,
             None if !host.is_empty() && host.chars().all(is_name) => host,
+            // Kubernetes gives a pod's address without brackets.
+            None if host.parse::<Ipv6Addr>().is_ok() => host,
             _ => return Err(EXPECTED),
         };
         if host.parse().is_ok_and(|it: IpAddr| it.is_unspecified()) {
@@ -51,7 +53,7 @@ impl FromStr for Address {
             host: host.to_owned(),
             port,
         };
-        (text.len() <= ADDRESS_BYTES_MAX)
+        (address.to_string().len() <= ADDRESS_BYTES_MAX)
             .then_some(address)
             .ok_or(EXPECTED)
     }
@@ -80,7 +82,7 @@ mod tests {
             ":1",
             "a:0",
             "a:65536",
-            "::1:5",
+            "::1",
             "[a]:1",
             "0.0.0.0:1",
             "[::]:1",

@@ -34,6 +34,11 @@ impl Failure {
         Failure::new(ResponseError::NotEnoughReplicas, why)
     }
 
+    pub fn out_of_order() -> Failure {
+        let why = "this sequence does not follow the producer's last batch, and repeats none of its last five";
+        Failure::new(ResponseError::OutOfOrderSequenceNumber, why)
+    }
+
     pub fn ending() -> Failure {
         Failure::new(ResponseError::NotLeaderOrFollower, "this gateway stops")
     }
@@ -88,10 +93,7 @@ impl From<ProducerError> for Failure {
         let code = match error {
             ProducerError::Gap { .. }
             | ProducerError::Taken { .. }
-            | ProducerError::Reused { .. } => {
-                let why = "this sequence does not follow the producer's last batch, and repeats none of its last five";
-                return Failure::new(ResponseError::OutOfOrderSequenceNumber, why);
-            }
+            | ProducerError::Reused { .. } => return Failure::out_of_order(),
             ProducerError::Fenced => {
                 let why = "this producer id has a later epoch";
                 return Failure::new(ResponseError::InvalidProducerEpoch, why);

@@ -29,32 +29,48 @@ use crate::order::Order;
 /// A client has one id on a connection, and a few more after errors. A forgotten one costs a join.
 const KNOWN_MAX: usize = 16;
 const WRAPS_AT: u64 = 1 << 31;
-/// A batch is sent again after its id has expired or its sequence was far off, but not for ever.
-const TRIES_MAX: usize = 3;
+/// Each try that is fenced needs another join.
+const JOINS_MAX: usize = 3;
 
 pub(super) struct Ids<'a> {
     order: &'a Order,
     known: Mutex<HashMap<u64, Known>>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 struct Known {
     epoch: u16,
     generation: Generation,
     /// The id's next sequence is at least this.
     next: u64,
-    /// The last batch that failed for a reason of its own, and when its turn ended.
-    failed: Option<(Failure, Instant)>,
+    /// The last batch that has failed for a reason of its own, unless a later one has succeeded.
+    failed: Option<Failed>,
 }
 
-/// The outcome of a batch. After a failed join, the connection must end.
-pub(super) struct Ended {
-    pub outcome: Outcome,
-    pub has_failed_to_join: bool,
+#[derive(Clone, Copy)]
+struct Failed {
+    is_retriable: bool,
+    /// When its turn ended.
+    at: Instant,
 }
 
-/// None if the gateway stops.
-type Try = Option<Result<Produced, ProducerError>>;
+struct Batch<'a> {
+    identity: Identity,
+    name: &'a str,
+    content: &'a Content<'a>,
+    arrived: Instant,
+    patience: Duration,
+}
+
+/// Only a try that has `Ended` may have appended the batch.
+enum Tried {
+    Ended(Outcome),
+    /// The generation is unknown, or fenced.
+    NeedsJoin,
+    Gap,
+    /// The sequence may have wrapped more often than the connection knew.
+    Taken,
+}
 
 impl<'a> Ids<'a> {
     pub fn new(order: &'a Order) -> Ids<'a> {
@@ -87,18 +103,16 @@ impl<'a> Ids<'a> {
         Ok(())
     }
 
-    /// `patience` counts from the batch's turn on.
+    /// Returns in the batch's turn. `patience` counts from the beginning of that turn.
     pub async fn append<T>(
         &self,
         identity: Identity,
         records: Result<Unpacked, Failure>,
         (turn, patience): (&mut Turn<T>, Duration),
-    ) -> Ended {
+    ) -> Outcome {
         let arrived = Instant::now();
-        let name = name_of(identity.id);
-        let mut has_failed_to_join = false;
         let outcome = async {
-            let records = records?;
+            let (records, name) = (records?, name_of(identity.id));
             let mut content = Content::default();
             content.wants_time = true;
             records.add_to(&mut content);
@@ -106,122 +120,111 @@ impl<'a> Ids<'a> {
             if !content.fits(NamedAppend::bytes_max(&name, request_bytes)) {
                 return Err(Flaw::TooLarge.into());
             }
-            let batch = (identity, name.as_str(), &content);
-            let early = self.try_early(batch, (&mut *turn, patience)).await?;
-            if let Some(Some(Ok(produced))) = early {
-                return Placed::of(produced.offset, produced.time, produced.is_repeat);
-            }
+            let batch = Batch {
+                identity,
+                name: &name,
+                content: &content,
+                arrived,
+                patience,
+            };
+            let early = match self.try_early(&batch, turn).await {
+                Tried::Ended(outcome) => return outcome,
+                early => early,
+            };
             turn.wait().await;
-            let settled = self.settle(batch, early, (arrived, patience), &mut has_failed_to_join);
-            let settled = Box::pin(timeout(patience, settled)).await;
+            let settled = Box::pin(timeout(patience, self.settle(&batch, &early))).await;
             settled.unwrap_or_else(|_| Err(Failure::unknown()))
         };
         let outcome = outcome.await;
         turn.wait().await;
         self.note(identity, arrived, &outcome);
-        Ended {
-            outcome,
-            has_failed_to_join,
-        }
+        outcome
     }
 
-    /// None if the generation is unknown. It waits for missing batches only until its turn.
-    async fn try_early<T>(
-        &self,
-        batch: (Identity, &str, &Content<'_>),
-        (turn, patience): (&mut Turn<T>, Duration),
-    ) -> Result<Option<Try>, Failure> {
+    pub fn has_joined(&self, identity: Identity) -> bool {
+        self.get(identity).is_some()
+    }
+
+    /// It waits for missing batches only until its turn.
+    async fn try_early<T>(&self, batch: &Batch<'_>, turn: &mut Turn<T>) -> Tried {
         let has_turn = Notify::new();
         let late = async {
             turn.wait().await;
             has_turn.notify_one();
-            sleep(patience).await;
+            sleep(batch.patience).await;
         };
         match select(pin!(self.try_once(batch, has_turn.notified())), pin!(late)).await {
-            Either::Left((tried, _)) => Ok(tried),
-            Either::Right(_) => Err(Failure::unknown()),
+            Either::Left((tried, _)) => tried,
+            Either::Right(_) => Tried::Ended(Err(Failure::unknown())),
         }
     }
 
-    /// All earlier requests of the connection have their answers.
-    async fn settle(
-        &self,
-        batch: (Identity, &str, &Content<'_>),
-        early: Option<Try>,
-        (arrived, patience): (Instant, Duration),
-        has_failed_to_join: &mut bool,
-    ) -> Outcome {
-        let (identity, ..) = batch;
-        let mut last = early;
-        for tries in 0..=TRIES_MAX {
-            let is_early = tries == 0;
-            match last {
-                Some(None) => return Err(Failure::ending()),
-                Some(Some(Ok(it))) => return Placed::of(it.offset, it.time, it.is_repeat),
-                // The learners' `next` may show that the sequence has wrapped more often than known.
-                Some(Some(Err(ProducerError::Gap { .. } | ProducerError::Taken { .. })))
-                    if is_early => {}
-                None | Some(Some(Err(ProducerError::Fenced))) => {}
-                Some(Some(Err(error))) => return Err(error.into()),
+    /// All earlier requests of the connection have their answers, and no try of this batch has run.
+    async fn settle(&self, batch: &Batch<'_>, early: &Tried) -> Outcome {
+        let earlier = self.get(batch.identity).and_then(|it| it.failed);
+        let earlier = earlier.filter(|it| batch.arrived <= it.at);
+        let gap = || match earlier {
+            Some(it) if it.is_retriable => Failure::not_now("the batch before this one has failed"),
+            _ => Failure::out_of_order(),
+        };
+        if matches!(early, Tried::Gap) && earlier.is_some() {
+            return Err(gap());
+        }
+        // The batch before it may be in flight at another gateway, unless it has failed here.
+        let wait = earlier.map_or(batch.patience / 2, |_| Duration::ZERO);
+        for _ in 0..JOINS_MAX {
+            if !self.has_joined(batch.identity) {
+                self.join(batch.identity)
+                    .await
+                    .map_err(|error| match error {
+                        ProducerError::Unknown => {
+                            Failure::not_now("the cluster did not answer in time")
+                        }
+                        error => error.into(),
+                    })?;
             }
-            let is_gap = matches!(last, Some(Some(Err(ProducerError::Gap { .. }))));
-            let known = self.get(identity);
-            let earlier = known.as_ref().and_then(|it| it.failed.clone());
-            let earlier = earlier.filter(|(_, at)| arrived <= *at);
-            if known.is_none() {
-                // This stays set if the join times out.
-                *has_failed_to_join = true;
-                let joined = self.join(identity).await.map_err(|error| match error {
-                    ProducerError::Unknown => {
-                        Failure::not_now("the cluster did not answer in time")
-                    }
-                    error => error.into(),
-                });
-                *has_failed_to_join = joined.as_ref().is_err_and(Failure::is_retriable);
-                joined?;
-            }
-            // A batch before it may still be in flight at another gateway, unless it has failed here.
-            let wait = earlier.as_ref().map_or(patience / 2, |_| Duration::ZERO);
-            if !is_gap || earlier.is_none() {
-                last = self.try_once(batch, sleep(wait)).await;
-            }
-            if let Some(Some(Err(ProducerError::Gap { .. }))) = last
-                && earlier.is_some_and(|(failure, _)| failure.is_retriable())
-            {
-                return Err(Failure::not_now("the batch before this one has failed"));
+            match self.try_once(batch, sleep(wait)).await {
+                Tried::Ended(outcome) => return outcome,
+                Tried::Gap => return Err(gap()),
+                Tried::Taken => return Err(Failure::out_of_order()),
+                Tried::NeedsJoin => {}
             }
         }
         Err(Failure::not_now("the producer id changes too often"))
     }
 
-    /// None if the generation is unknown. After `give_up`, a gap ends the try.
-    async fn try_once(
-        &self,
-        (identity, name, content): (Identity, &str, &Content<'_>),
-        give_up: impl Future<Output = ()>,
-    ) -> Option<Try> {
-        let known = self.get(identity)?;
+    /// After `give_up`, a gap ends the try.
+    async fn try_once(&self, batch: &Batch<'_>, give_up: impl Future<Output = ()>) -> Tried {
+        let Identity { id, sequence, .. } = batch.identity;
+        let Some(known) = self.get(batch.identity) else {
+            return Tried::NeedsJoin;
+        };
         let head = NamedAppend {
-            name,
+            name: batch.name,
             generation: known.generation,
-            sequence: unwrapped(identity.sequence, known.next),
+            sequence: unwrapped(sequence, known.next),
             form: Form::Batch,
         };
-        let tried = self
-            .order
-            .sequencer
-            .append_until(head, content, give_up)
-            .await;
+        let sequencer = &self.order.sequencer;
+        let Some(ended) = sequencer.append_until(head, batch.content, give_up).await else {
+            return Tried::Ended(Err(Failure::ending()));
+        };
         let mut all = self.known();
         let is_same = |it: &&mut Known| it.generation == head.generation;
-        match (&tried, all.get_mut(&identity.id).filter(is_same)) {
-            (Some(Err(ProducerError::Fenced)), Some(_)) => drop(all.remove(&identity.id)),
-            (Some(Ok(Produced { next, .. }) | Err(ProducerError::Taken { next })), Some(known)) => {
+        match (&ended, all.get_mut(&id).filter(is_same)) {
+            (Err(ProducerError::Fenced), Some(_)) => drop(all.remove(&id)),
+            (Ok(Produced { next, .. }) | Err(ProducerError::Taken { next }), Some(known)) => {
                 known.next = known.next.max(*next);
             }
             _ => {}
         }
-        Some(tried)
+        match ended {
+            Ok(it) => Tried::Ended(Placed::of(it.offset, it.time, it.is_repeat)),
+            Err(ProducerError::Fenced) => Tried::NeedsJoin,
+            Err(ProducerError::Gap { .. }) => Tried::Gap,
+            Err(ProducerError::Taken { .. }) => Tried::Taken,
+            Err(error) => Tried::Ended(Err(error.into())),
+        }
     }
 
     /// Only batches that have arrived before a failure share it, so a lasting gap is reported as one.
@@ -235,13 +238,18 @@ impl<'a> Ids<'a> {
         };
         match outcome {
             Ok(_) => known.failed = None,
-            Err(_) if known.failed.as_ref().is_some_and(|(_, at)| arrived <= *at) => {}
-            Err(failure) => known.failed = Some((failure.clone(), Instant::now())),
+            Err(_) if known.failed.is_some_and(|it| arrived <= it.at) => {}
+            Err(failure) => {
+                known.failed = Some(Failed {
+                    is_retriable: failure.is_retriable(),
+                    at: Instant::now(),
+                });
+            }
         }
     }
 
     fn get(&self, identity: Identity) -> Option<Known> {
-        let known = self.known().get(&identity.id).cloned();
+        let known = self.known().get(&identity.id).copied();
         known.filter(|it| it.epoch == identity.epoch)
     }
 

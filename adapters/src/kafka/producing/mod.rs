@@ -151,11 +151,13 @@ impl<'a> Producers<'a> {
             let timing = (turn, produce.patience);
             let outcome = match (ours.identity, ours.records) {
                 (Some(identity), records) => {
-                    let ended = Box::pin(self.ids.append(identity, records, timing)).await;
-                    if ended.has_failed_to_join {
+                    let outcome = Box::pin(self.ids.append(identity, records, timing)).await;
+                    let comes_again = outcome.as_ref().is_err_and(Failure::is_retriable);
+                    if comes_again && !self.ids.has_joined(identity) {
+                        // The next batch could create a forgotten id above this one.
                         then = Err(Close::Quietly);
                     }
-                    ended.outcome
+                    outcome
                 }
                 (None, Ok(records)) => {
                     Box::pin(

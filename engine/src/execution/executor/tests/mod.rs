@@ -4,6 +4,8 @@ mod admin;
 mod appends;
 mod attribution;
 mod external;
+mod groups;
+mod ids;
 mod members;
 mod parts;
 mod producers;

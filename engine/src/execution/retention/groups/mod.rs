@@ -3,8 +3,6 @@
 //! The table of consumers has their places, so retention, `status` and admins treat them as any other.
 
 mod lease;
-#[cfg(test)]
-mod tests;
 pub(crate) mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};

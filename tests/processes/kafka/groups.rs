@@ -1,0 +1,146 @@
+//! Groups, and the lease of their coordinator.
+
+use rustix::process::Signal;
+
+use super::wire::{Body, PLAIN, Wire};
+use super::{Gateway, ORDER};
+use crate::order_http::request;
+use crate::support::{Testnet, eventually};
+
+const NOT_COORDINATOR: i16 = 16;
+const INVALID_GROUP: i16 = 24;
+const UNKNOWN_MEMBER: i16 = 25;
+const NOT_EMPTY: i16 = 68;
+const NOT_FOUND: i16 = 69;
+
+/// A generation and a member's id.
+type Member = (i32, String);
+
+fn nobody() -> Member {
+    (-1, String::new())
+}
+
+fn as_member(group: &str, member: &Member) -> Body {
+    Body::default().text(group).i32(member.0).text(&member.1)
+}
+
+/// Joins the group `g` alone, and takes its assignment.
+fn join(wire: &mut Wire) -> Member {
+    let head = Body::default()
+        .text("g")
+        .i32(60_000)
+        .text("")
+        .text("consumer");
+    let mut answer = wire.ask(11, 0, &head.i32(1).text("range").bytes(b"wish"));
+    assert_eq!(answer.i16(), 0);
+    let (generation, _protocol, leader) = (answer.i32(), answer.text(), answer.text());
+    let member = (generation, leader);
+    let mut answer = wire.ask(
+        14,
+        0,
+        &as_member("g", &member).i32(1).text(&member.1).bytes(b"all"),
+    );
+    assert_eq!((answer.i16(), answer.bytes()), (0, b"all".to_vec()));
+    member
+}
+
+fn send_commit<'a>(wire: &'a mut Wire, group: &str, member: &Member, offset: i64) -> &'a mut Wire {
+    wire.send(
+        8,
+        2,
+        &as_member(group, member)
+            .i64(-1)
+            .partition()
+            .i64(offset)
+            .text("note"),
+    )
+}
+
+fn commit(wire: &mut Wire, group: &str, member: &Member, offset: i64) -> i16 {
+    send_commit(wire, group, member, offset)
+        .answer()
+        .partition()
+        .i16()
+}
+
+fn committed(wire: &mut Wire) -> (i64, String) {
+    let mut answer = wire.ask(9, 1, &Body::default().text("g").partition());
+    (answer.partition().i64(), answer.text())
+}
+
+fn delete(wire: &mut Wire) -> i16 {
+    let mut answer = wire.ask(42, 0, &Body::default().i32(1).text("g"));
+    assert_eq!(answer.skip(4 + 4).text(), "g");
+    answer.i16()
+}
+
+#[test]
+fn a_group_is_a_named_consumer_that_may_stand_at_any_offset() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "");
+    let mut wire = gateway.connect();
+    wire.produce(PLAIN, &["a", "b", "c"]);
+    let listed = || {
+        let (_, text) = request(gateway.http, "GET /order/consumers", "", b"").unwrap();
+        let all: serde_json::Value = text.parse().unwrap();
+        (
+            all["consumers"][0]["name"].clone(),
+            all["consumers"][0]["lag_operations"].as_u64(),
+        )
+    };
+    assert_eq!((committed(&mut wire).0, delete(&mut wire)), (-1, NOT_FOUND));
+    for (offset, lag) in [(2, 1), (1 << 40, 0), (0, 3)] {
+        assert_eq!(commit(&mut wire, "g", &nobody(), offset), 0);
+        assert_eq!(committed(&mut wire), (offset, "note".to_owned()));
+        assert_eq!(listed(), ("g".into(), Some(lag)));
+    }
+    assert_eq!(
+        commit(&mut wire, &"g".repeat(129), &nobody(), 0),
+        INVALID_GROUP
+    );
+    let member = join(&mut wire);
+    assert_eq!(commit(&mut wire, "g", &nobody(), 1), UNKNOWN_MEMBER);
+    assert_eq!(
+        (commit(&mut wire, "g", &member, 1), delete(&mut wire)),
+        (0, NOT_EMPTY)
+    );
+    assert_eq!(
+        wire.ask(13, 0, &Body::default().text("g").text(&member.1))
+            .i16(),
+        0
+    );
+    assert_eq!((delete(&mut wire), committed(&mut wire).0), (0, -1));
+    assert!(listed().0.is_null());
+}
+
+#[test]
+fn a_coordinator_that_was_frozen_beyond_its_lease_moves_nothing_and_an_orderly_stop_hands_over() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, ""));
+    let (mut old, mut new) = (first.connect(), second.connect());
+    let mut both = vec![first.port, second.port];
+    both.sort_unstable();
+    assert_eq!(new.brokers(), (both, first.port));
+    assert_eq!(commit(&mut new, "g", &nobody(), 0), NOT_COORDINATOR);
+    let frozen = join(&mut old);
+    assert_eq!(commit(&mut old, "g", &frozen, 0), 0);
+
+    testnet.signal(first.process, Signal::STOP);
+    send_commit(&mut old, "g", &frozen, 1);
+    eventually("the lease lapses", || {
+        (new.brokers() == (vec![second.port], second.port)).then_some(())
+    });
+    let member = join(&mut new);
+    assert_eq!(commit(&mut new, "g", &member, 2), 0);
+    testnet.signal(first.process, Signal::CONT);
+    assert_eq!(old.answer().partition().i16(), NOT_COORDINATOR);
+    assert_eq!(committed(&mut old).0, 2);
+
+    testnet.signal(second.process, Signal::TERM);
+    assert!(testnet.take(second.process).wait().unwrap().success());
+    first.wait_log("no longer coordinates");
+    eventually("it takes over", || {
+        (commit(&mut old, "g", &nobody(), 3) == 0).then_some(())
+    });
+    assert_eq!(commit(&mut old, "g", &frozen, 1), UNKNOWN_MEMBER);
+}
