@@ -1,7 +1,7 @@
 //! What the probe and the metrics of a gateway say about an ABCI chain.
 
-pub const STANDS_STILL: &str = "the chain stands still: too few applications are up with equal results, or a block is \
-    long overdue; see `twostep status --dir NODE-FOLDER`";
+pub const STANDS_STILL: &str = "the chain stands still: too few applications are up with equal \
+    results, or a block is long overdue; see `twostep status --dir NODE-DIR`";
 
 #[derive(Clone, Copy, Debug)]
 pub struct ChainHealth {

@@ -53,7 +53,8 @@ pub enum KeyError {
     )]
     Exists { path: PathBuf },
     #[error(
-        "identity {path}: there is no such file; copy it from the folder that `twostep testnet` made, or from its backup. A new member makes its keys with `twostep keygen`"
+        "identity {path}: there is no such file; copy it from the directory that `twostep testnet` \
+         made, or from its backup. A new member makes its keys with `twostep keygen`"
     )]
     Missing { path: PathBuf },
     #[error("identity {path}: cannot {doing}: {source}")]
@@ -67,12 +68,14 @@ pub enum KeyError {
     #[error("identity {path}: expected a regular file")]
     NotAFile { path: PathBuf },
     #[error(
-        "identity {path}: mode {mode:04o} lets others at the private keys. A Secret of Kubernetes needs defaultMode 0440 and an fsGroup; elsewhere run: chmod 600 {}",
+        "identity {path}: mode {mode:04o} gives others access to the private keys. A Kubernetes \
+         Secret needs defaultMode 0440 and an fsGroup; elsewhere run: chmod 600 {}",
         crate::__private::quoted(.path)
     )]
     OpenToOthers { path: PathBuf, mode: u32 },
     #[error(
-        "identity {path}, line {line}: expected {expected}; copy the file again from the folder that `twostep testnet` made, or from its backup"
+        "identity {path}, line {line}: expected {expected}; copy the file again from the directory \
+         that `twostep testnet` made, or from its backup"
     )]
     Content {
         path: PathBuf,
@@ -307,7 +310,7 @@ fn sync_folder_of(path: &Path) -> Result<(), KeyError> {
     };
     File::open(folder)
         .and_then(|folder| folder.sync_all())
-        .map_err(|source| io_error(folder, "make the folder entry durable", source))
+        .map_err(|source| io_error(folder, "make the directory entry durable", source))
 }
 
 fn io_error(path: &Path, doing: &'static str, source: io::Error) -> KeyError {

@@ -88,7 +88,8 @@ pub enum BadKey {
     #[error(transparent)]
     Hex(#[from] BadHex),
     #[error(
-        "public signing key: these bytes are no Ed25519 key; copy the file again from another node or client"
+        "public signing key: these bytes are not an Ed25519 key; copy the file again from another \
+         node or client"
     )]
     NotAKey,
     #[error(

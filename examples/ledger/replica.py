@@ -432,7 +432,7 @@ class State:
             self.db.own("insert into replica_rules values (?)", [NEWEST_RULES])
             log.info("client %s has activated rules %d", client, NEWEST_RULES)
         else:
-            log.warning("client %s cannot activate rules, because it is no --operator", client)
+            log.warning("client %s cannot activate rules, because it is not an --operator", client)
 
     def apply_call(self, caller: str, number: int, command: Any, context: Context) -> None:
         """A call is its caller, number and command. It runs once, whichever clients bring it.

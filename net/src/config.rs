@@ -64,7 +64,7 @@ impl fmt::Display for DriverChoice {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no driver: choose auto, mio or uring")]
+#[error("{0:?} is not a driver: choose auto, mio or uring")]
 pub struct UnknownDriver(String);
 
 /// All nodes and clients of a cluster use the same transport.
@@ -187,7 +187,7 @@ mod tests {
             assert_eq!(choice.to_string().parse(), Ok(choice));
         }
         let error = "epoll".parse::<DriverChoice>().unwrap_err();
-        let words = "\"epoll\" is no driver: choose auto, mio or uring";
+        let words = "\"epoll\" is not a driver: choose auto, mio or uring";
         assert_eq!(error.to_string(), words);
     }
 }

@@ -384,7 +384,7 @@ class Makers(unittest.TestCase):
                 cluster.rpc("broadcast_tx_sync", tx=tx)
             for name in "app-0", "app-1":
                 cluster.processes[name].send_signal(signal.SIGCONT)
-            eventually("it is dropped", lambda: any("fails at it" in cluster.log(f"node-{node}") for node in range(4)))
+            eventually("it is dropped", lambda: any("fails on it" in cluster.log(f"node-{node}") for node in range(4)))
             is_executed = lambda tx: len(cluster.rpc("tx_search", query=f"tx.hash='{hashlib.sha256(tx).hexdigest()}'")["txs"])
             eventually("the others are executed", lambda: is_executed(b"one=1") and is_executed(b"two=2"))
             eventually("only one is left", lambda: cluster.rpc("unconfirmed_txs")["txs"] == [base64.b64encode(b"omit").decode()])

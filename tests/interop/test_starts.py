@@ -35,7 +35,7 @@ class Starts(unittest.TestCase):
             cluster.stop("node-3")
             (cluster.path / "node-3/index.redb").write_bytes(b"damage" * 1000)
             cluster.start_node(3)
-            eventually("a new index", lambda: "the node makes it anew" in cluster.log("node-3"))
+            eventually("a new index", lambda: "the node rebuilds it" in cluster.log("node-3"))
             cluster.wait_equal(range(4))
 
     def test_the_scrub_names_an_unreadable_database_and_its_advice_works(self):

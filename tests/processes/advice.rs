@@ -35,18 +35,18 @@ fn a_node_with_a_damaged_or_foreign_journal_comes_back_as_its_error_says() {
     fs::copy(testnet.node(4).join("journal/segment-0000000001"), &file).unwrap();
     run(testnet.node_command(3, ""))
         .refused("the journal of node 4 of cluster")
-        .refused("Put back the journal of this node. If it is lost, move the folder");
+        .refused("Put back the journal of this node. If it is lost, move the directory");
     fs::write(&file, &sound).unwrap();
     testnet.restart(3..4);
 
-    // "Move the folder away and start the node."
+    // "Move the directory away and start the node."
     testnet.kill(3);
     let mut damaged = fs::read(&file).unwrap();
     // A start would repair one page of the last write.
     damaged[4096 + 100] ^= 1;
     damaged[2 * 4096 + 132] ^= 2;
     fs::write(&file, &damaged).unwrap();
-    let advice = format!("move the folder {} away and start", journal.display());
+    let advice = format!("move the directory {} away and start", journal.display());
     run(testnet.node_command(3, ""))
         .refused("segment-0000000001: damaged at byte 41")
         .refused(&advice);
@@ -74,7 +74,7 @@ fn a_node_with_other_files_than_its_cluster_comes_back_as_its_errors_say() {
     let start = || run(testnet.node_command(5, ""));
 
     let stopped = status(&testnet);
-    assert!(stopped.stdout.contains("no node runs from this folder"));
+    assert!(stopped.stdout.contains("no node runs from this directory"));
     edit(&cluster, "window = 256", "window = 512");
     start().refused("copy the file of another node or client, or make a new cluster");
     copy_cluster();
@@ -83,9 +83,9 @@ fn a_node_with_other_files_than_its_cluster_comes_back_as_its_errors_say() {
     start().refused(&format!("run: chmod 600 {}", quoted(&identity)));
     fs::set_permissions(&identity, Permissions::from_mode(0o600)).unwrap();
     fs::write(&identity, "hello\n").unwrap();
-    start().refused("copy the file again from the folder that `twostep testnet` made, or from");
+    start().refused("copy the file again from the directory that `twostep testnet` made, or from");
     fs::remove_file(&identity).unwrap();
-    start().refused("copy it from the folder that `twostep testnet` made, or from its backup");
+    start().refused("copy it from the directory that `twostep testnet` made, or from its backup");
     fs::copy(&backup, &identity).unwrap();
     edit(&config, "node = 5", "node = 4");
     start().refused("use the identity that was made with this cluster, or correct `node`");
@@ -260,7 +260,7 @@ fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest()
         let status = status(&testnet);
         let first = status.stdout.lines().next()?;
         let named = first.starts_with("orders: NO, ")
-            && first.contains(" run on old copies of their folders: more than f = 1, ")
+            && first.contains(" run on old copies of their directories: more than f = 1, ")
             && first.ends_with("See \"More than f lost disks\" in docs/disks.md");
         (named && !status.status.success()).then_some(())
     });

@@ -27,7 +27,7 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
     };
     change(&old, "set window=64");
     (0..20).for_each(|_| drop(old.answer("incr n")));
-    in_old("cluster snapshot --cluster client-0").refused("no admin");
+    in_old("cluster snapshot --cluster client-0").refused("is not an admin");
     let decree = in_old("cluster snapshot --cluster admin-0")
         .ok()
         .stdout

@@ -240,7 +240,7 @@ fn many_identities_sign_and_each_call_is_executed_once() {
     let testnet = crate::support::Testnet::new(4, "--clients 2");
     testnet
         .bench("--identities 3")
-        .refused("--identities 3 needs as many folders");
+        .refused("--identities 3 needs as many client directories");
 }
 
 #[test]

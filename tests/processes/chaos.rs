@@ -216,14 +216,14 @@ fn impossible_flags_are_refused() {
     };
     refused(
         "--only kill-all --durability memory",
-        "nodes that forget when they end cannot all bear it",
+        "nodes without journals cannot all tolerate it",
     );
     refused(
         "--disk-fault lose-unsynced --durability memory",
         "--disk-fault: nodes with --durability memory have no disks",
     );
     for lie in ["lie", "lying-client"] {
-        let refusal = "mode crash bears nodes that stop, not nodes or clients that lie";
+        let refusal = "mode crash tolerates nodes that stop, not nodes or clients that lie";
         refused(&format!("--only {lie} --mode crash"), refusal);
     }
     refused("--examples nowhere", "it has no producer.py");

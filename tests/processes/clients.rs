@@ -40,7 +40,7 @@ fn an_admin_takes_the_place_of_another_one() {
     assert!(before.contains(&format!("{gone}  admin")), "{before}");
     let change = format!("admins --add {keys} --remove {gone} --yes --timeout 20s");
     administer(&testnet, 0, &change).ok();
-    administer(&testnet, 1, &format!("clients revoke {gone}")).refused("is no admin");
+    administer(&testnet, 1, &format!("clients revoke {gone}")).refused("is not an admin");
     let new = folder.display();
     let revoke = format!("cluster clients revoke {gone} --timeout 20s --cluster {new}");
     run(twostep(&revoke)).ok();

@@ -17,7 +17,7 @@ fn testnet_refuses_impossible_clusters_and_never_overwrites() {
     assert_eq!(made(), 0, "a refusal makes nothing");
     testnet("--f 2 --clients 3").ok();
     assert_eq!(made(), 9 + 3 + 1);
-    testnet("").refused("already holds a cluster; choose another folder, or remove this one");
+    testnet("").refused("already holds a cluster; choose another directory, or remove this one");
     run(twostep(&format!("testnet --dir {dir}/another"))).ok();
     std::fs::remove_dir_all(dir).unwrap();
     testnet("").ok();
@@ -27,12 +27,12 @@ fn testnet_refuses_impossible_clusters_and_never_overwrites() {
 fn a_wrong_folder_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();
-    run(twostep(&format!("status --dir {dir}"))).refused("neither the folder of a node");
+    run(twostep(&format!("status --dir {dir}"))).refused("neither a node directory");
     run(twostep(&format!("client get x --cluster {dir}")))
-        .refused("expected the folder of a client, such as client-0");
+        .refused("expected a client directory, such as client-0");
     run(twostep("client get x")).refused("--cluster is missing");
     run(twostep(&format!("bench --cluster {dir} --for 1s")))
-        .refused("expected the folder of a client, such as client-0");
+        .refused("expected a client directory, such as client-0");
     run(twostep(&format!("node --config {dir}/config.toml"))).refused("cannot read");
 }
 

@@ -143,7 +143,7 @@ fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
 
     // A node of the first epoch says how it gets its births again.
     lose_epoch(&mut testnet, 2);
-    run(testnet.node_command(2, "")).refused("twostep join FOLDER --from ADDRESS");
+    run(testnet.node_command(2, "")).refused("twostep join DIR --from ADDRESS");
     let (folder, port) = (testnet.node(2), testnet.base_port);
     let mut join = twostep(&format!(
         "join {} --from 127.0.0.1:{port}",

@@ -55,7 +55,7 @@ fn a_change_gets_its_signatures_as_the_errors_say_and_a_read_only_client_reads()
         &format!("cluster clients add {keys} --read-only --out change.toml --cluster admin-0"),
     )
     .ok();
-    run_in(dir, "cluster sign change.toml --cluster client-0").refused("no admin");
+    run_in(dir, "cluster sign change.toml --cluster client-0").refused("is not an admin");
     let early = run_in(dir, "cluster submit change.toml --cluster admin-1");
     assert_eq!(
         early.refused("has 1 of 2 signatures").status.code(),
@@ -63,7 +63,7 @@ fn a_change_gets_its_signatures_as_the_errors_say_and_a_read_only_client_reads()
     );
     paste(
         dir,
-        &early.stderr.replace("ADMIN-FOLDER", "admin-1"),
+        &early.stderr.replace("ADMIN-DIR", "admin-1"),
         "twostep cluster sign",
     )
     .ok();

@@ -143,7 +143,7 @@ fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
     }
     for (node, text) in [
         (1, "repaired the order"),
-        (2, "the sound piece of another learner"),
+        (2, "the intact piece of another learner"),
         (2, "birth: the node has written it again"),
         (0, "manifest: the node has written it again"),
         (3, "no start needs its damaged records"),

@@ -207,6 +207,7 @@ fn new_keys_and_new_clusters_leave_the_folder_of_a_node_alone() {
     };
     let before = files();
     run(in_folder(&testnet, "testnet --dir .")).refused("already holds a cluster");
-    run(in_folder(&testnet, "keygen node-1 --node")).refused("the folder of a node");
+    run(in_folder(&testnet, "keygen node-1 --node"))
+        .refused("a node has already run in this directory");
     assert!(files() == before);
 }

@@ -52,7 +52,7 @@ fn a_new_node_takes_the_place_of_a_dead_one() {
         // The old one is no member any more.
         testnet.start(2, "");
         end_of(testnet.take(2), PATIENCE).ok();
-        assert!(testnet.log(2).contains("it is no member any more"));
+        assert!(testnet.log(2).contains("it is no longer a member"));
     });
     // Each node goes on in the epoch that it was in.
     let (first, new) = (testnet.status(0).unwrap(), testnet.status(6).unwrap());
@@ -122,7 +122,7 @@ fn all_nodes_are_replaced_one_by_one() {
         }
     });
     let folder = testnet.client(0);
-    client(&folder, "1s", "get before").refused("twostep join FOLDER --from ADDRESS");
+    client(&folder, "1s", "get before").refused("twostep join DIR --from ADDRESS");
     let (address, _) = last.split_once(',').unwrap();
     run(twostep(&format!(
         "join {} --from {address}",
@@ -196,7 +196,7 @@ fn a_change_waits_for_its_new_node_and_can_be_withdrawn() {
     change(&testnet, "withdraw");
     let again = administer(&testnet, 0, "withdraw --yes");
     assert!(
-        again.ok().stderr.contains("nothing to take back"),
+        again.ok().stderr.contains("nothing to withdraw"),
         "{again:?}"
     );
     let shown = administer(&testnet, 0, "show").ok().stdout.clone();

@@ -72,7 +72,7 @@ fn f_folders_may_be_missing_and_no_snapshot_is_needed() {
     assert_has_all(&mut new, 4);
     fs::remove_dir_all(old.path().join("node-1")).unwrap();
     let (ended, new) = migrate(&old, "");
-    ended.refused("too few folders to be sure");
+    ended.refused("too few directories to be sure");
     assert_eq!(new.dir.path().read_dir().unwrap().count(), 0);
 }
 

@@ -58,7 +58,7 @@ fn a_late_learner_finds_the_state_at_a_new_node() {
     testnet.start(new, "");
     eventually("node 3 leaves", || {
         testnet.answer("incr n");
-        let has_left = testnet.log(3).contains("it is no member any more");
+        let has_left = testnet.log(3).contains("it is no longer a member");
         has_left.then_some(())
     });
     testnet.wait_equal(new);

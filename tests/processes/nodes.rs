@@ -74,7 +74,7 @@ fn a_signal_ends_a_node_in_order() {
     }
     let dir = testnet.node(0);
     let missing = run(twostep(&format!("status --dir {}", dir.display())));
-    let named = missing.stdout.contains("no node runs from this folder");
+    let named = missing.stdout.contains("no node runs from this directory");
     assert!(named, "{missing:?}");
 }
 

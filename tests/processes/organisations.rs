@@ -318,13 +318,13 @@ fn one_admin_alone_changes_nothing_of_the_others() {
     has_all(&read.ok().stderr, &["bolt alone can change the cluster"]);
 
     for (mistake, why) in [
-        ("sign one.toml --cluster node-1", "folder of node 1"),
+        ("sign one.toml --cluster node-1", "directory of node 1"),
         ("sign change.toml --cluster admin-3", "this change is done"),
         ("members add ACME --cluster admin-0", "differ only in case"),
         ("members add acme --node 77 --cluster admin-0", "no node 77"),
         (
             "withdraw --out admin-0/identity --cluster admin-0",
-            "no signed change",
+            "not a signed change",
         ),
     ] {
         all.run(&format!("cluster {mistake}")).refused(why);
@@ -361,7 +361,7 @@ fn a_member_joins_and_another_is_expelled_with_one_change_each() {
         &read,
         &[
             "node 3 (dune)",
-            "(dune) is no admin any more",
+            "(dune) is no longer an admin",
             "(dune/gateway)",
             "stays for 7 days",
         ],
@@ -402,12 +402,12 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
     all.run(&format!(
         "cluster clients revoke {own} --yes --cluster admin-3"
     ))
-    .refused("no admin");
+    .refused("is not an admin");
     let stolen = all.line(&format!("keygen stolen --cluster cluster.toml --for {own}"));
     all.run(&format!(
         "cluster clients rekey {own} {stolen} --cluster admin-3"
     ))
-    .refused("no admin");
+    .refused("is not an admin");
     all.line("consumers set billing oldest --cluster client-3");
     all.run(&format!(
         "consumers delete billing --now --client {own} --cluster admin-3"
@@ -425,7 +425,7 @@ fn the_leaked_keys_of_an_admin_and_a_node_can_do_nothing_after_the_runbook() {
     all.net.adopt(process.unwrap());
     all.change(&format!("rekey 3 {keys}"));
     let thief = all.run("node --config node-3/config.toml --listen 127.0.0.1:0");
-    has_all(&thief.ok().stderr, &["it is no member any more"]);
+    has_all(&thief.ok().stderr, &["it is no longer a member"]);
     has_all(
         &all.line("cluster show --cluster admin-0"),
         &["member dune has 1 of the nodes"],

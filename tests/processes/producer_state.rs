@@ -219,7 +219,7 @@ fn a_restore_has_the_names_of_its_backup_and_fences_their_holders() {
         assert_eq!(order(&new), numbers(expected));
         let stranger = append(&new.client(0), RESUME, numbers(0..7));
         assert!(
-            stranger.stderr.contains("Use the old client's folder"),
+            stranger.stderr.contains("Use the old client's directory"),
             "{stranger:?}"
         );
     }

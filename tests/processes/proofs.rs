@@ -70,7 +70,7 @@ fn alter_a_proof(step: usize) {
         listed.stdout
     );
     check("").refused("--id");
-    check(&format!("--id {}", ClusterId([1; 32]))).refused("not of the one with the given id");
+    check(&format!("--id {}", ClusterId([1; 32]))).refused("not to the one with the given id");
     let proven = proof::check(&range[..], id, |_| {}).unwrap();
     assert_eq!((proven.first.0, proven.last.0), (11, last - 1));
 
@@ -124,7 +124,7 @@ fn in_mode_crash_a_proof_reaches_to_the_end_of_an_epoch() {
             &testnet.client(0),
             &format!("follow --proof {}", other.display()),
         )
-        .refused("is no proof");
+        .refused("is not a proof");
     change(&testnet, "set sessions_per_client_max=100");
     let proven = proof::check(&prove(&testnet, "--until 5")[..], id(&testnet), |_| {}).unwrap();
     assert_eq!((proven.last.0, proven.operations), (5, 1));

@@ -27,7 +27,7 @@ fn a_second_admin_neither_replaces_a_change_unasked_nor_takes_it_back_unnoticed(
     let replace = format!("replace 2 {member}");
     let first = waiting(&testnet, &replace);
     administer(&testnet, 1, "set window=512 --yes")
-        .refused("another change of the nodes is under way");
+        .refused("another membership change is in progress");
     administer(&testnet, 1, "withdraw").ok();
     administer(&testnet, 1, "set window=512 --yes --timeout 20s").ok();
     end_of(first, PATIENCE).refused("another admin has withdrawn or replaced it");

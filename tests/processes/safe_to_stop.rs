@@ -53,8 +53,8 @@ fn a_ready_node_is_needed_while_two_peers_lack_their_link_or_one_is_down() {
 
     testnet.kill(3);
     wait_refusal(&testnet, 0, "node 3: not connected");
-    wait_refusal(&testnet, 3, "no node runs from this folder");
-    ask(&testnet, 4, "--wait 1h").refused("expected the folder of one node");
+    wait_refusal(&testnet, 3, "no node runs from this directory");
+    ask(&testnet, 4, "--wait 1h").refused("expected the directory of one node");
     testnet.wait_shown("--quorum", |shown| shown.status.success());
 }
 

@@ -189,7 +189,7 @@ fn a_file_apart_from_the_data_needs_data_dir_and_a_typo_silences_no_log() {
     assert!(
         end_of(process, PATIENCE)
             .stderr
-            .contains("`warning` is none of")
+            .contains("`warning` is not one of")
     );
     fs::remove_file(node.join("cluster.toml")).unwrap();
     std::os::unix::fs::symlink("gone", node.join("cluster.toml")).unwrap();

@@ -88,7 +88,7 @@ fn write(args: &BackupArgs, dir: &Path) -> Result<()> {
     previous.map(check_folder).transpose()?;
     ensure!(
         !args.backup.exists(),
-        "{}: exists already; choose a new folder",
+        "{}: exists already; choose a new directory",
         args.backup.display()
     );
     let config = load(dir)?;

@@ -51,7 +51,8 @@ impl Connection {
     pub fn folder(&self) -> Result<ClientFolder> {
         let Some(folder) = &self.cluster else {
             bail!(
-                "--cluster is missing: the folder of a client, such as DIR/client-0 in the folder that `twostep testnet` wrote. TWOSTEP_CLUSTER may name it, too"
+                "--cluster is missing: a client directory, such as DIR/client-0 in the directory \
+                 that `twostep testnet` wrote. TWOSTEP_CLUSTER may name it, too"
             );
         };
         Ok(ClientFolder::load(folder)?)
@@ -62,7 +63,8 @@ impl Connection {
             && folder.options().is_err()
         {
             bail!(
-                "--cluster: this is the folder of node {node}; name that of a client, such as client-0"
+                "--cluster: this is the directory of node {node}; name a client directory, such as \
+                 client-0"
             );
         }
         let mut options = folder.options()?;
@@ -116,7 +118,7 @@ impl Connection {
             let store = Store::new(Client::connect(options).await?, self.timeout);
             let done = work(&store, &folder).await;
             if let Err(error) = folder.follow(&store.0.client().cluster().births) {
-                print_notice!("twostep: cannot note the present nodes: {error}");
+                print_notice!("twostep: cannot save the current nodes: {error}");
             }
             done.map_err(|error| match revocation(store.0.client()) {
                 Some(revocation) => after_revocation(&error, revocation),

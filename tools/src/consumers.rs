@@ -56,7 +56,7 @@ enum ConsumersCommand {
         /// cluster compares the digests of all consumers with this name
         #[arg(long, value_name = "TEXT")]
         digest: Option<String>,
-        /// Allow a cursor before the consumer's present one, so that it reads operations again
+        /// Allow a cursor before the consumer's current one, so that it reads operations again
         #[arg(long, conflicts_with = "digest")]
         rewind: bool,
     },

@@ -169,12 +169,17 @@ fn sync_time(dir: &Path) -> Result<Outcome> {
         };
         (0..SYNCS).map(sync).collect()
     };
-    let mut times = measure().map_err(|error| anyhow!("{error}. A node that cannot write does not vote. Check the disk, and who owns the folder"))?;
+    let mut times = measure().map_err(|error| {
+        anyhow!(
+            "{error}. A node that cannot write does not vote. Check the disk, and who owns the \
+         directory"
+        )
+    })?;
     times.sort();
     let (median, longest) = (times[SYNCS / 2], times[SYNCS - 1]);
     let words = format!("median {median:.1?}, longest {longest:.1?}. Each vote waits for one");
     Ok(if median > SYNC_TIME_MAX {
-        Warning(format!("{words}. Move the folder to a local SSD"))
+        Warning(format!("{words}. Move the directory to a local SSD"))
     } else {
         Fine(words)
     })
@@ -217,7 +222,8 @@ fn clock(dir: &Path) -> Result<Outcome> {
     let words = format!("{ms:+} ms from the other nodes, {most} ms allowed");
     ensure!(
         ms.unsigned_abs() <= most,
-        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service. If this clock is right, run `twostep status --dir NODE-FOLDER` for all nodes"
+        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time \
+         service. If this clock is right, run `twostep status --dir NODE-DIR` for all nodes"
     );
     Ok(Fine(words))
 }
@@ -228,7 +234,8 @@ fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcom
         .map_err(|error| anyhow!("{address}: {error}. Without it the cluster tolerates one fault fewer. If it does not run, start it. If it does, it may hang, or a firewall may be in the way"))?;
     if !news.births.is_empty() {
         return Ok(Warning(format!(
-            "{address} is in a later epoch than this folder. If this node was replaced or removed, put its folder aside"
+            "{address} is in a later epoch than this directory. If this node was replaced or \
+             removed, put its directory aside"
         )));
     }
     let (found, took) = (news.renewal.node, begun.elapsed());

@@ -38,7 +38,7 @@ impl Interrupt {
     pub fn install() -> Result<Interrupt> {
         let interrupt = Interrupt::default();
         let seen = interrupt.clone();
-        let mut signals = Signals::new(ending_signals()).context("cannot take signals")?;
+        let mut signals = Signals::new(ending_signals()).context("cannot handle signals")?;
         let watch = move || {
             let mut first = None;
             for _ in signals.forever() {

@@ -91,7 +91,7 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
     remote.keep()?;
     let (dir, config) = (quoted(&args.dir), args.dir.join(CONFIG_FILE));
     if !config.exists() {
-        print_notice!("{dir} knows the present nodes. Use it with --cluster {dir}");
+        print_notice!("{dir} knows the current nodes. Use it with --cluster {dir}");
         return Ok(ExitCode::SUCCESS);
     }
     print_notice!(

@@ -74,10 +74,12 @@ pub fn run(args: &KeygenArgs) -> Result<ExitCode> {
             "Start the node. It waits until an admin adds it:\n  twostep node --config {config}\n  twostep cluster add ADDRESS,{public} --cluster DIR/admin-0\nor lets it take the place of node N:\n  twostep cluster replace N ADDRESS,{public} --cluster DIR/admin-0"
         ),
         (Some(_), false) if args.admin => print_notice!(
-            "The present admins let this one in:\n  twostep cluster admins --add {public} --cluster DIR/admin-0"
+            "The current admins add this one:\n  twostep cluster admins --add {public} --cluster \
+             DIR/admin-0"
         ),
         (Some(_), false) => print_notice!(
-            "client {} has its keys in {dir}. An admin lets it in:\n  twostep cluster clients add {public} --cluster DIR/admin-0",
+            "client {} has its keys in {dir}. An admin adds it:\n  twostep cluster clients add \
+             {public} --cluster DIR/admin-0",
             public.client_id()
         ),
     }

@@ -133,7 +133,8 @@ fn await_lead(known: &Known, node: u16, patience: Duration) -> bool {
 fn still_leads(leader: u16) -> String {
     let seconds = PATIENCE.as_secs();
     format!(
-        "node {leader} still leads after {seconds} s; `twostep status --dir NODE-FOLDER` says what is missing"
+        "node {leader} still leads after {seconds} s; `twostep status --dir NODE-DIR` says what is \
+         missing"
     )
 }
 
@@ -148,6 +149,7 @@ fn elsewhere(status: &NodeStatus, has_voters: bool) -> String {
         ""
     };
     format!(
-        "node {leader} leads{address}, and its folder is not in --dir or on another machine; run this command there{or}"
+        "node {leader} leads{address}, and its directory is not in --dir or on another machine; \
+         run this command there{or}"
     )
 }

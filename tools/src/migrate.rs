@@ -37,7 +37,8 @@ pub fn run(args: &MigrateArgs) -> Result<ExitCode> {
     );
     for public in &made.absent_clients {
         print_notice!(
-            "The folder of client {public} was not there. Replace its cluster.toml by that of a new node."
+            "The directory of client {public} was not there. Replace its cluster.toml by that of a \
+             new node."
         );
     }
     args.cluster.print_next_steps(&plan, &made.configuration);

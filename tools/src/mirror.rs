@@ -55,7 +55,7 @@ pub fn run(args: &MirrorArgs) -> Result<ExitCode> {
         let is_node = folder.join("config.toml").exists();
         anyhow::ensure!(
             !is_node,
-            "{flag}: {} is the folder of a node; a mirror needs that of a client, and one of its own",
+            "{flag}: {} is a node directory; a mirror needs a client directory, and one of its own",
             folder.display()
         );
     }
@@ -185,5 +185,5 @@ pub fn query(
         .enable_all()
         .build()?;
     let answer = runtime.block_on(async { tokio::time::timeout(patience, ask).await? });
-    answer.with_context(|| format!("no answer of a mirror at {address}"))
+    answer.with_context(|| format!("no answer from a mirror at {address}"))
 }

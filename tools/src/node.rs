@@ -51,7 +51,7 @@ pub fn run(args: &NodeArgs) -> ExitCode {
         attempt(builder).or_else(|error| match error.downcast_ref() {
             // The journal may lead a start to a damaged block. The database has then given up.
             Some(NodeError::State(it)) if has_database && it.kind == TroubleKind::Damaged => {
-                tracing::warn!("{}: {}; the node makes it anew", it.what, it.why);
+                tracing::warn!("{}: {}; the node rebuilds it", it.what, it.why);
                 attempt(again)
             }
             _ => Err(error),
@@ -105,7 +105,9 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
         }
         #[cfg(not(feature = "abci"))]
         (StateMachineKind::Abci, _) => {
-            return Err("this twostep speaks no ABCI; build it with `--features abci`".into());
+            return Err(
+                "this twostep does not support ABCI; build it with `--features abci`".into(),
+            );
         }
         (StateMachineKind::Null, _) => builder.build(Null),
     }?)

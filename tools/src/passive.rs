@@ -239,7 +239,7 @@ impl Store {
         }
         ensure!(
             !url.contains("://"),
-            "expected a folder, or s3://… in a twostep that was built with `--features s3`"
+            "expected a directory, or s3://… in a twostep that was built with `--features s3`"
         );
         Ok(Store::Folder(FolderMemory(url.into())))
     }

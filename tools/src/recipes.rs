@@ -125,7 +125,7 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             let value = store.leader(&held.name).await?;
             match &value {
                 Some(value) => drop(print_while_read(value)),
-                None => print_notice!("twostep: nobody stands for this election"),
+                None => print_notice!("twostep: this election has no candidate"),
             }
             Ok(crate::exit_code(value.is_some()))
         }),
@@ -188,7 +188,8 @@ async fn await_first_answer(store: &Store, connection: &Connection) -> Result<Du
             Err(error) => Err(error),
         }
     });
-    let what = "the cluster has not answered within --timeout; `twostep status --dir NODE-FOLDER` says what is missing";
+    let what = "the cluster has not answered within --timeout; `twostep status --dir NODE-DIR` \
+         says what is missing";
     let silent = |_| Failure(Status::Busy, what.to_owned());
     timeout(connection.timeout, answered)
         .await

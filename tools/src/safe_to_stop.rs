@@ -32,7 +32,7 @@ pub struct SafeToStopArgs {
 pub fn run(args: &SafeToStopArgs) -> Result<ExitCode> {
     ensure!(
         args.dir.join(CONFIG_FILE).exists() || args.dir.join(LOCK_FILE).exists(),
-        "--dir {}: expected the folder of one node, with {CONFIG_FILE}",
+        "--dir {}: expected the directory of one node, with {CONFIG_FILE}",
         args.dir.display()
     );
     let until = Instant::now() + args.wait.unwrap_or_default();

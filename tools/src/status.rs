@@ -177,15 +177,18 @@ fn not_here(folder: &Path, known: &[&NodeStatus]) -> Option<(String, bool)> {
     let why = match peers().find(|peer| peer.up).map(|peer| &peer.address) {
         Some(address) if !has_run => {
             let why = format!(
-                "it runs on another machine, at {address}. Run `twostep status --dir NODE-FOLDER` there for more"
+                "it runs on another machine, at {address}. Run `twostep status --dir NODE-DIR` \
+                 there for more"
             );
             return Some((why, true));
         }
         Some(address) if takes_part => format!(
-            "no node runs from this folder, but node {number} takes part at {address}. If it was replaced or has moved, put this folder aside, and do not start it"
+            "no node runs from this directory, but node {number} takes part at {address}. If it \
+             was replaced or has moved, put this directory aside, and do not start it"
         ),
         None if has_run && newest.node != number && peers().next().is_none() => format!(
-            "no node runs from this folder, and epoch {} has no node {number}. If it was removed, put this folder aside",
+            "no node runs from this directory, and epoch {} has no node {number}. If it was \
+             removed, put this directory aside",
             newest.epoch
         ),
         _ => return None,
@@ -208,7 +211,8 @@ pub fn node_folders(dir: &Path) -> Result<Vec<PathBuf>> {
     }
     if numbered.is_empty() {
         bail!(
-            "--dir {}: neither the folder of a node ({CONFIG_FILE}) nor one with folders node-K as `twostep testnet` makes them",
+            "--dir {}: neither a node directory ({CONFIG_FILE}) nor one with directories node-K as \
+             `twostep testnet` makes them",
             dir.display()
         );
     }

@@ -139,14 +139,12 @@ impl Checker {
         self.has_offered = false;
         match txs {
             _ if self.failures == FAILURES_MAX => {
-                warn!(
-                    "the application fails again and again at the mempool, so this node empties it"
-                );
+                warn!("the application fails repeatedly on the mempool, so this node empties it");
                 lock(mempool).clear();
             }
             [tx] if self.failures >= FAILURES_ALONE => {
                 let hash = hex(tx_hash(tx));
-                warn!("this node drops the transaction {hash}: the application fails at it");
+                warn!("this node drops the transaction {hash}: the application fails on it");
                 lock(mempool).retain_from(0, |entry| entry.tx != tx);
             }
             [] => return,

@@ -238,7 +238,7 @@ impl Connection {
 }
 
 fn nonsense() -> AbciError {
-    AbciError::Nonsense("it sent bytes that are no response".to_owned())
+    AbciError::Nonsense("it sent bytes that are not a response".to_owned())
 }
 
 /// An exception is an error.

@@ -285,7 +285,8 @@ pub fn no_answer(error: &AbciError) -> String {
 
 pub fn halted(height: i64) -> String {
     format!(
-        "the applications give no answer: block {height} waits for them; see `twostep status --dir NODE-FOLDER`"
+        "the applications give no answer: block {height} waits for them; see `twostep status --dir \
+         NODE-DIR`"
     )
 }
 

@@ -34,13 +34,14 @@ pub enum AbciError {
     #[error("other nodes have signed the next block, and {0} and its application")]
     OtherGenesis(&'static str),
     #[error(
-        "neither its answer to InitChain nor genesis.json names a validator with a key of Ed25519"
+        "neither its answer to InitChain nor genesis.json names a validator with an Ed25519 key"
     )]
     NoValidator,
     #[error("{0}; delete the data of the application, and restart the application")]
     OtherState(String),
     #[error(
-        "DIVERGED: {0}. To mend it, move away or delete the data of the application, and start the right release"
+        "DIVERGED: {0}. To fix it, move away or delete the data of the application, and start the \
+         right release"
     )]
     Diverged(String),
     #[error(transparent)]

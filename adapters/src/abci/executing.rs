@@ -66,7 +66,8 @@ pub fn execute_block(
             format!("{waits}. Admins have decided to skip its transactions")
         } else if has_failed {
             format!(
-                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height} --cluster ADMIN-FOLDER"
+                "HALTED: {waits}. If no program can take the block, admins skip it: twostep \
+                 cluster set skip_block={height} --cluster ADMIN-DIR"
             )
         } else {
             waits
@@ -89,13 +90,15 @@ fn check_genesis(shared: &Shared, theirs: &[u8]) -> Result<(), AbciError> {
     Err(AbciError::OtherGenesis(match own {
         _ if own == theirs => return Ok(()),
         _ if own.is_empty() => {
-            "the folder of this node lacks their genesis.json; copy it there, and restart the node"
+            "the directory of this node lacks their genesis.json; copy it there, and restart the \
+             node"
         }
         _ if theirs.is_empty() => {
             "they have no genesis.json; remove that of this node, and restart the node"
         }
         _ => {
-            "they have another genesis.json; copy it into the folder of this node, and restart the node"
+            "they have another genesis.json; copy it into the directory of this node, and restart \
+             the node"
         }
     }))
 }
@@ -161,7 +164,7 @@ fn finalize(
     lock(&shared.turns).executing_time = begun.elapsed();
     block.set_results(&response);
     if block.header.is_fatal {
-        warn!("block {height} goes without its transactions, as admins have decided");
+        warn!("block {height} is executed without its transactions, as admins have decided");
     }
     for update in response
         .validator_updates

@@ -168,8 +168,9 @@ impl Genesis {
             }
         };
         format!(
-            "power {power} for the validator {key}. Node numbers are those of the first epoch, so check that \
-             the node still has this key. Admins who agree sign: twostep cluster {change} --out change.toml --cluster ADMIN-FOLDER"
+            "power {power} for the validator {key}. Node numbers are those of the first epoch, so \
+             check that the node still has this key. Admins who agree sign: twostep cluster \
+             {change} --out change.toml --cluster ADMIN-DIR"
         )
     }
 }

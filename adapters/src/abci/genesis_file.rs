@@ -139,7 +139,7 @@ fn validators(all: &Value) -> Result<Vec<ValidatorUpdate>, String> {
         let key = key
             .and_then(|key| BASE64_STANDARD.decode(key).ok())
             .filter(|key| key.len() == 32);
-        let key = key.ok_or_else(|| format!("validators[{place}]: expected a key of Ed25519"))?;
+        let key = key.ok_or_else(|| format!("validators[{place}]: expected an Ed25519 key"))?;
         let power = number(&one["power"], "power")
             .ok()
             .flatten()

@@ -114,7 +114,7 @@ pub fn restore(
 }
 
 fn next_record(chunks: &mut dyn ChunkSource) -> io::Result<Option<(u8, i64, Vec<u8>)>> {
-    let broken = || io::Error::other("this is no snapshot of an ABCI application");
+    let broken = || io::Error::other("this is not a snapshot of an ABCI application");
     let mut chunk = Vec::new();
     if !chunks.next(&mut chunk)? {
         return Ok(None);

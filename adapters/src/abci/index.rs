@@ -74,7 +74,7 @@ impl Index {
         let damaged = path.with_added_extension("damaged");
         let database = match open_database(path, syncs) {
             Err(error) if is_damage(&error) => {
-                warn!("{}: {error}; the node makes it anew", path.display());
+                warn!("{}: {error}; the node rebuilds it", path.display());
                 rename(path, &damaged)?;
                 open_database(path, syncs)
             }

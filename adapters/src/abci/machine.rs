@@ -336,7 +336,7 @@ impl StateMachine for AbciMachine {
             self.trouble.get_or_init(|| StateTrouble {
                 kind: TroubleKind::Failing,
                 what: format!(
-                    "cannot use {} (without this file, the node makes it anew)",
+                    "cannot use {} (without this file, the node rebuilds it)",
                     path.display()
                 ),
                 why: why.to_string(),

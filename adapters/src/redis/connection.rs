@@ -174,7 +174,7 @@ impl Connection {
         let withdrawn = self.state.admission.take_if(|it| it.is_withdrawn());
         if withdrawn.is_some() && !matches!(name, "auth" | "hello") {
             // A pool sends its new password only on a new connection.
-            let why = "this password was withdrawn; connect again with a present one";
+            let why = "this password was withdrawn; reconnect with a current one";
             return Ok(self.end_with(Reply::coded("NOAUTH", why)));
         }
         let work = if let Err(error) = self.admit(name, &command) {

@@ -186,7 +186,7 @@ impl Optimist {
                 contended.push(changed);
             }
         }
-        let why = "not executed: its keys changed again and again, or the cluster was too slow";
+        let why = "not executed: its keys kept changing, or the cluster was too slow";
         Err(Reply::coded("TRYAGAIN", why).into())
     }
 

@@ -151,7 +151,7 @@ impl BlockMaker {
         heights.sort_unstable();
         let Some(height) = heights.iter().rev().nth(quorum - 1).copied() else {
             let why = round.refusal().unwrap_or_else(|| {
-                "too few learners answer; see `twostep status --dir NODE-FOLDER`".to_owned()
+                "too few learners answer; see `twostep status --dir NODE-DIR`".to_owned()
             });
             return if round.is_no_chain() {
                 Ok(LOOK_RARELY)

@@ -170,8 +170,9 @@ impl Broadcaster {
             .await?;
         decode(&answer.ok_or_else(|| {
             RpcError::internal(
-                "too few nodes are reachable, or the applications give no answer to CheckTx in time, or no f+1 equal ones. The transaction was not \
-                 sent; check `twostep status --dir NODE-FOLDER`, and send it again",
+                "too few nodes are reachable, or the applications give no answer to CheckTx in \
+                 time, or no f+1 equal ones. The transaction was not sent; check `twostep status \
+                 --dir NODE-DIR`, and send it again",
             )
         })?)
     }

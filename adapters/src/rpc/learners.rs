@@ -51,7 +51,8 @@ pub async fn agree<K: PartialEq, R>(
 
 pub fn no_agreement() -> RpcError {
     RpcError::internal(
-        "no f+1 equal answers in time; check `twostep status --dir NODE-FOLDER`, and that the answer is quick and deterministic",
+        "no f+1 equal answers in time; check `twostep status --dir NODE-DIR`, and that the answer \
+         is quick and deterministic",
     )
 }
 

@@ -130,7 +130,8 @@ impl Server {
                 Ok(render::query(&chain.query(&query).await?))
             }
             "consensus_state" | "dump_consensus_state" => Err(RpcError::internal(
-                "twostep has no rounds of validators; `twostep status --dir NODE-FOLDER` shows its nodes",
+                "twostep has no rounds of validators; `twostep status --dir NODE-DIR` shows its \
+                 nodes",
             )),
             "broadcast_evidence" => Err(RpcError::internal(
                 "twostep takes no evidence: validators sign nothing, and nobody is slashed",

@@ -115,7 +115,7 @@ pub fn genesis(request: &RequestInitChain) -> Result<Value, RpcError> {
     });
     if !request.app_state_bytes.is_empty() {
         let state = serde_json::from_slice(&request.app_state_bytes);
-        file["app_state"] = state.map_err(|_| RpcError::internal("app_state.json is no JSON"))?;
+        file["app_state"] = state.map_err(|_| RpcError::internal("app_state.json is not JSON"))?;
     }
     Ok(file)
 }

@@ -66,11 +66,12 @@ impl Verdicts {
         };
         let fate = match refusal {
             _ if !is_never => {
-                "The transaction may still be executed; check `twostep status --dir NODE-FOLDER`"
+                "The transaction may still be executed; check `twostep status --dir NODE-DIR`"
             }
             Some(READ_ONLY) => "Send the transaction to another gateway",
             _ => {
-                "The transaction was not sent; check `twostep status --dir NODE-FOLDER`, and send it again"
+                "The transaction was not sent; check `twostep status --dir NODE-DIR`, and send it \
+                 again"
             }
         };
         Err(RpcError::Internal(format!("{why}. {fate}")))

@@ -98,7 +98,8 @@ pub enum HistoryError {
         found: String,
     },
     #[error(
-        "it ends after {0} calls without its last line: the recorder stopped early, so the calls under way are missing"
+        "it ends after {0} calls without its last line: the recorder stopped early, so the calls \
+         in flight are missing"
     )]
     CutShort(usize),
     #[error("it has more than {CALLS_MAX} calls; record fewer")]

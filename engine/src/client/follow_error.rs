@@ -11,7 +11,12 @@ use crate::types::Decree;
 pub enum FollowError {
     /// Retention has removed the decree, or all learners say that no copy is left.
     #[error(
-        "the learners do not keep decree {0} any more. To lose nothing, copy the checkpoint of a peer that has read further, read the missing part from a restored backup, or bring back nodes that keep more. Only if none of these exists, skip the gap: follow from `oldest`, or from a newer decree. A longer retention prevents this (`twostep cluster set retention=…`, or order_bytes; without journals: stream_bytes). If the decree is lost, `twostep status --dir NODE-FOLDER` says so"
+        "the learners do not keep decree {0} any more. To lose nothing, copy the checkpoint of a \
+         peer that has read further, read the missing part from a restored backup, or bring back \
+         nodes that keep more. Only if none of these exists, skip the gap: follow from `oldest`, \
+         or from a newer decree. A longer retention prevents this (`twostep cluster set \
+         retention=…`, or order_bytes; without journals: stream_bytes). If the decree is lost, \
+         `twostep status --dir NODE-DIR` says so"
     )]
     Gone(Decree),
     /// The nodes do not know the stream, or not this part of it.
@@ -24,7 +29,8 @@ pub enum FollowError {
     Read(#[from] ReadError),
     /// The order has not come so far.
     #[error(
-        "decree {wanted} is beyond the end of the order, decree {newest}; it is of another cluster, or beyond the backup from which this one was restored"
+        "decree {wanted} is beyond the end of the order, decree {newest}; it belongs to another \
+         cluster, or is beyond the backup from which this one was restored"
     )]
     Beyond {
         /// Where the follower was to begin.
@@ -34,7 +40,9 @@ pub enum FollowError {
     },
     /// The cursor names another cluster.
     #[error(
-        "the cursor is of another cluster; one that was restored from a backup without the order has a new order, so begin again; after a second restore, go back to a cursor within the backup"
+        "the cursor belongs to another cluster; one that was restored from a backup without the \
+         order has a new order, so begin again; after a second restore, go back to a cursor within \
+         the backup"
     )]
     OtherCluster,
     /// Admins have withheld the order from this client, or have revoked or replaced its keys.

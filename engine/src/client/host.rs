@@ -363,7 +363,7 @@ impl ClientHost<'_> {
         let entered = self.core.enter(Arc::clone(configuration), identity, now);
         if let Err(error) = entered {
             // It is a new node that has waited for this epoch.
-            tracing::debug!("the client does not go on in the next epoch: {error}");
+            tracing::debug!("the client cannot continue in the next epoch: {error}");
             return;
         }
         self.keys.enter(configuration);

@@ -29,7 +29,8 @@ impl LongWait {
         if let Some(waited) = self.report_due(platform::now()) {
             let seconds = waited.as_secs();
             warn!(
-                "still waiting for {what} after {seconds} s: too few learners give equal answers in time; `twostep status --dir NODE-FOLDER` says what is missing"
+                "still waiting for {what} after {seconds} s: too few learners give equal answers \
+                 in time; `twostep status --dir NODE-DIR` says what is missing"
             );
         }
     }

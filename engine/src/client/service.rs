@@ -79,9 +79,10 @@ fn why_unreachable(missing: &[(NodeId, String)]) -> String {
         .map(|(node, why)| format!("node {node}: {why}"))
         .collect();
     format!(
-        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, no address in this \
-         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one. \
-         After a restore, run `twostep join FOLDER --cluster FILE` with the new cluster file",
+        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their \
+         places, no address in this directory leads to a member: run `twostep join DIR --from \
+         ADDRESS` with the address of one. After a restore, run `twostep join DIR --cluster FILE` \
+         with the new cluster file",
         lines.join("; ")
     )
 }

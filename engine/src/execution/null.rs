@@ -22,7 +22,8 @@ impl StateMachine for Null {
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         if chunks.next(&mut Vec::new())? {
-            let what = "an empty state has no chunks: this snapshot is of another state machine";
+            let what =
+                "an empty state has no chunks: this snapshot belongs to another state machine";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         Ok(())

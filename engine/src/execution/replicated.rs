@@ -112,7 +112,7 @@ impl<T: Application> StateMachine for Replicated<T> {
             bytes.append(&mut chunk);
         }
         self.0 = parse(&bytes)
-            .ok_or_else(|| io::Error::other("the snapshot is of another type of state"))?;
+            .ok_or_else(|| io::Error::other("the snapshot holds another type of state"))?;
         Ok(())
     }
 }

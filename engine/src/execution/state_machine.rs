@@ -407,7 +407,7 @@ impl TroubleKind {
             TroubleKind::Failing => {
                 "check the disk and start the node again. It rebuilds its state from its snapshots, its journal and its peers"
             }
-            TroubleKind::Interrupted => "nothing is lost: the next start goes on there",
+            TroubleKind::Interrupted => "nothing is lost: the next start continues there",
             TroubleKind::Panicked => {
                 "every learner stops there, at each start. Start them all with a program that answers this operation: see \
                  \"An operation that panics\" in docs/state.md"

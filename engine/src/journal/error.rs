@@ -82,8 +82,8 @@ fn folder_of(file: &Path) -> &Path {
 /// node's last promises.
 pub(crate) fn start_without(folder: &Path) -> String {
     format!(
-        "move the folder {} away and start the node: it rejoins by itself, as one that lost its disk. At most f nodes can \
-         do so at a time",
+        "move the directory {} away and start the node: it rejoins by itself, as one that lost its \
+         disk. At most f nodes can do so at a time",
         folder.display()
     )
 }

@@ -364,7 +364,8 @@ impl Tail {
 
     fn what(&self) -> String {
         format!(
-            "record {} should stand here and does not match its check, though later entries show that it was durable",
+            "record {} is expected here and does not match its check, though later entries show \
+             that it was durable",
             self.seq
         )
     }
@@ -400,12 +401,12 @@ impl<'a> Scan<'a> {
             .then(|| Preamble::read(entry.payload))
             .flatten();
         let Some(preamble) = preamble else {
-            let what = "the first entry is no preamble".to_owned();
+            let what = "the first entry is not a preamble".to_owned();
             return Err(self.damaged(number, HEADER_BYTES, what));
         };
         if let Some(last) = self.kept.last().filter(|_| self.seq != seq) {
             let what = format!(
-                "record {} should stand here, since segment {number} begins behind record {seq}",
+                "record {} is expected here, since segment {number} begins after record {seq}",
                 self.seq + 1
             );
             let error = self.damaged(last.number, last.end, what);
@@ -479,7 +480,7 @@ impl<'a> Scan<'a> {
                 let EntryHeader { seq, durable, .. } = entry.header;
                 let expected = self.seq + u64::from(entry.is_record());
                 if seq != expected || durable > seq {
-                    let what = format!("record {expected} should stand here, found {seq}");
+                    let what = format!("record {expected} is expected here, found {seq}");
                     return Err(self.damaged(number, kept.end, what));
                 }
                 self.take(&entry, &mut kept)
@@ -538,7 +539,7 @@ impl<'a> Scan<'a> {
             format::MARK if entry.payload.is_empty() => {}
             format::PRUNED => {
                 let decree = entry.payload.try_into().map(u64::from_le_bytes);
-                let decree = decree.map_err(|_| "it says no decree".to_owned())?;
+                let decree = decree.map_err(|_| "it names no decree".to_owned())?;
                 self.preamble.pruned = self.preamble.pruned.max(Decree(decree));
             }
             kind if entry.is_record() && record::is_single(kind) => {
@@ -593,7 +594,8 @@ fn discard(folder: &dyn Folder, number: u64) -> Result<(), JournalError> {
     let name = file_name(number);
     let path = folder.path().display();
     warn!(
-        "{path}/{name}: its header is damaged, and the journal never depended on it: the node makes it again"
+        "{path}/{name}: its header is damaged, and the journal never depended on it: the node \
+         recreates it"
     );
     let removed = folder.remove(&name).and_then(|()| folder.sync());
     removed.map_err(|source| segment::failed(folder, &name, "remove", source))

@@ -25,10 +25,11 @@ pub enum MirrorError {
     Client(#[from] ClientFolderError),
     #[error("{}: {why}{}", .path.display(), advice(.why))]
     File { path: PathBuf, why: io::Error },
-    #[error("{}: another mirror or a node runs in this folder", .0.display())]
+    #[error("{}: another mirror or a node runs in this directory", .0.display())]
     Running(PathBuf),
     #[error(
-        "{}: this is the state of another cluster; one that was restored from a backup has a new order. Choose an empty folder",
+        "{}: this is the state of another cluster; one that was restored from a backup has a new \
+         order. Choose an empty directory",
         .0.display()
     )]
     OtherCluster(PathBuf),

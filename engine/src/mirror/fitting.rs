@@ -30,7 +30,7 @@ impl<S: StateMachine> Mirror<S> {
         match record.map(|record| record.state_machine) {
             Some(kind) if !self.switch_to(kind) => Err(MirrorError::File {
                 path: MachineRecord::path(self.folder()),
-                why: self.misfit("this folder has the state of", kind),
+                why: self.misfit("this directory has the state of", kind),
             }),
             _ => Ok(()),
         }
@@ -83,7 +83,7 @@ impl<S: StateMachine> Mirror<S> {
         let advice = match kind {
             MachineKind::Abci => "name its address with --abci",
             MachineKind::Embedded => "give that state machine to `Mirror` in Rust",
-            _ => "give `twostep mirror` an empty folder, and no --abci",
+            _ => "give `twostep mirror` an empty directory, and no --abci",
         };
         io::Error::other(format!(
             "{whose} {kind}, but this mirror would run {}; {advice}",

@@ -263,7 +263,7 @@ impl<S: StateMachine> Mirror<S> {
         let births = cluster.ok_or(ConnectError::Stopped)?.births;
         self.epochs = self.client.epochs_with(&births)?;
         if let Err(error) = self.client.follow(&births) {
-            warn!("cannot note the present nodes: {error}");
+            warn!("cannot save the current nodes: {error}");
         }
         Ok(())
     }

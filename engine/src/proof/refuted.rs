@@ -12,12 +12,13 @@ use crate::types::Decree;
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub enum Refuted {
-    #[error("this file is no proof")]
+    #[error("this file is not a proof")]
     NoProof,
     #[error("the proof is cut short")]
     Cut,
     #[error(
-        "the proof is of the cluster {0}, not of the one with the given id; or that id is the anchor of an epoch that the proof does not reach"
+        "the proof belongs to the cluster {0}, not to the one with the given id; or that id is the \
+         anchor of an epoch that the proof does not reach"
     )]
     OtherCluster(ClusterId),
     #[error("the proof was altered: {0}")]

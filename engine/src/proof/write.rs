@@ -51,11 +51,12 @@ pub enum ProofError {
     #[error("the learners keep no checkpoint before decree {0}; begin later, or with `oldest`")]
     NoBeginning(Decree),
     #[error(
-        "the learners certify no checkpoint after decree {0}; see `twostep status --dir NODE-FOLDER`"
+        "the learners certify no checkpoint after decree {0}; see `twostep status --dir NODE-DIR`"
     )]
     NoEnd(Decree),
     #[error(
-        "too few learners agree on the results of decree {0}; begin after it, or see `twostep status --dir NODE-FOLDER`"
+        "too few learners agree on the results of decree {0}; begin after it, or see `twostep \
+         status --dir NODE-DIR`"
     )]
     Unlinked(Decree),
     #[error(

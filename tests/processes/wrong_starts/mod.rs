@@ -187,7 +187,7 @@ fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
             start().refused("state-machine.toml: the cluster runs the key-value store");
             fs::remove_file(folder.join(RECORD)).unwrap();
             let by_cluster = "the cluster runs the key-value store";
-            let by_snapshot = ".chunks: this snapshot is sound, but this program cannot read it";
+            let by_snapshot = ".chunks: this snapshot is intact, but this program cannot read it";
             if testnet.status(0).is_none() {
                 start().refused(by_snapshot);
             } else {
@@ -268,7 +268,10 @@ fn files_of_another_cluster_and_a_lost_birth_end_the_start() {
     let (own, aside) = (testnet.node(3), testnet.dir.path().join("aside"));
     for (part, words) in [
         ("order", "the order of another cluster"),
-        ("epoch-1/snapshots", "of another cluster, epoch or release"),
+        (
+            "epoch-1/snapshots",
+            "belongs to another cluster, epoch or release",
+        ),
     ] {
         fs::rename(own.join(part), &aside).unwrap();
         fs::rename(other.node(3).join(part), own.join(part)).unwrap();

@@ -352,14 +352,14 @@ impl Runner {
     fn client(&mut self, word: &str) -> Result<usize, String> {
         match self.ends(word)?.as_slice() {
             [End::Client(client)] => Ok(*client),
-            _ => Err(format!("{word} is no client")),
+            _ => Err(format!("{word} is not a client")),
         }
     }
 
     fn nodes(&mut self, words: &str) -> Result<NodeSet, String> {
         let node = |end: End| match end {
             End::Node(node) => Ok(node),
-            End::Client(client) => Err(format!("c{client} is no node")),
+            End::Client(client) => Err(format!("c{client} is not a node")),
         };
         self.ends(words)?.into_iter().map(node).collect()
     }
@@ -430,11 +430,11 @@ fn letter(place: usize) -> String {
 
 fn node(word: &str) -> Result<u16, String> {
     let id = word.strip_prefix('n').and_then(|id| id.parse().ok());
-    id.ok_or_else(|| format!("{word} is no node"))
+    id.ok_or_else(|| format!("{word} is not a node"))
 }
 
 fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {
-    word.parse().map_err(|_| format!("{word} is no number"))
+    word.parse().map_err(|_| format!("{word} is not a number"))
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ fn votes_below_the_promise(form: Form) {
     );
     breaks(
         form,
-        "mode C, votes below the promise",
+        "mode crash, votes below the promise",
         crash(1),
         ACCEPT_BELOW_PROMISE,
     );
@@ -94,7 +94,7 @@ fn learners_that_believe_one_vote_less(form: Form) {
     breaks(form, "one vote less decides", fab(1), LEARN_QUORUM_LESS_ONE);
     breaks(
         form,
-        "mode C, one vote less decides",
+        "mode crash, one vote less decides",
         crash(1),
         LEARN_QUORUM_LESS_ONE,
     );
@@ -159,13 +159,13 @@ fn crash_with_vouchers_of_f_reports(form: Form) {
         report: 1,
         ..crash(1)
     };
-    breaks(form, "mode C, vouchers of f reports", quorums, RIGHT);
+    breaks(form, "mode crash, vouchers of f reports", quorums, RIGHT);
 }
 
 #[test]
 fn crash_that_selects_the_lowest_psn() {
     let model = |regencies| OneDecree::new(crash(1), LOWEST_PSN, regencies);
-    let name = "mode C, the lowest psn selected";
+    let name = "mode crash, the lowest psn selected";
     let found = search(name, &model(2), AGREEMENT);
     assert!(found.is_none(), "two are too few");
     must_find(name, &model(3), AGREEMENT);

@@ -112,7 +112,7 @@ fn in_crash(regencies: u8, left_out: Option<Condition>) -> Forgetful<decree::One
 fn it_is_safe_in_mode_lean_with_every_order_of_leaders(form: Form) {
     let (regencies, expected) = form.pick((2, 5202), (3, 1_326_362));
     let states = super::lean::safe::orders(regencies).map(|leaders| {
-        let name = format!("mode L, leaders {leaders:?} that forget");
+        let name = format!("mode lean, leaders {leaders:?} that forget");
         holds(&name, in_lean(&leaders, None))
     });
     assert_eq!(states.sum::<usize>(), expected);
@@ -122,7 +122,10 @@ fn it_is_safe_in_modes_fab_and_crash(form: Form) {
     let (regencies, expected) = form.pick((2, [2476, 33_168]), (3, [463_232, 1_835_520]));
     let states = [
         holds("mode F, leaders that forget", in_fab(regencies, None)),
-        holds("mode C, leaders that forget", in_crash(regencies + 1, None)),
+        holds(
+            "mode crash, leaders that forget",
+            in_crash(regencies + 1, None),
+        ),
     ];
     assert_eq!(states, expected);
 }
@@ -135,11 +138,15 @@ fn each_condition_is_needed_in_mode_lean(form: Form) {
         Condition::VoteAfterSync,
     ] {
         let model = in_lean(&leaders[..2], Some(condition));
-        must_find(&format!("mode L without {condition:?}"), &model, AGREEMENT);
+        must_find(
+            &format!("mode lean without {condition:?}"),
+            &model,
+            AGREEMENT,
+        );
     }
     let model = in_lean(&leaders, Some(Condition::VoucherFirst));
     let property = form.pick(ONE_VALUE, AGREEMENT);
-    must_find("mode L without VoucherFirst", &model, property);
+    must_find("mode lean without VoucherFirst", &model, property);
 }
 
 #[test]
@@ -150,7 +157,11 @@ fn each_condition_is_needed_in_mode_crash() {
         Condition::VoteAfterSync,
     ] {
         let model = in_crash(2, Some(condition));
-        must_find(&format!("mode C without {condition:?}"), &model, AGREEMENT);
+        must_find(
+            &format!("mode crash without {condition:?}"),
+            &model,
+            AGREEMENT,
+        );
     }
 }
 

@@ -60,14 +60,17 @@ fn fab_with_three_values() {
 
 fn crash_with_three_and_four_regencies(form: Form) {
     let regencies = form.pick(3, 4);
-    let name = format!("mode C, n=3, {regencies} regencies");
+    let name = format!("mode crash, n=3, {regencies} regencies");
     let states = holds(&name, standard(crash(1), regencies));
     assert_eq!(states, form.pick(4_146, 114_720));
 }
 
 #[test]
 fn crash_with_two_faults() {
-    holds("mode C, f=2, n=5, three regencies", standard(crash(2), 3));
+    holds(
+        "mode crash, f=2, n=5, three regencies",
+        standard(crash(2), 3),
+    );
 }
 
 /// Bags of acceptors stand for exactly the states with named acceptors.

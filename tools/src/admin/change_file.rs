@@ -165,7 +165,7 @@ pub fn cluster_id(folder: &ClientFolder) -> String {
 pub fn check_cluster(path: &Path, named: &str, folder: &ClientFolder) -> Result<()> {
     let (name, cluster) = (path.display(), cluster_id(folder));
     if named != cluster {
-        bail!("{name}: is for cluster {named}, and the folder belongs to {cluster}");
+        bail!("{name}: is for cluster {named}, and the directory belongs to {cluster}");
     }
     Ok(())
 }
@@ -183,7 +183,8 @@ pub fn check_is_admin(folder: &ClientFolder) -> Result<()> {
 pub fn lacks_signatures(path: &Path, found: usize, needed: impl Display) -> String {
     let name = crate::output::quoted(path);
     format!(
-        "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
+        "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster \
+         sign {name} --cluster ADMIN-DIR"
     )
 }
 

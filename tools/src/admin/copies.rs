@@ -68,8 +68,10 @@ pub fn wait_for_copies(
                     continue;
                 }
                 bail!(
-                    "decrees {first} to {last} of the order have only {found} copies on the learners that stay. Wait until \
-                     `twostep status --dir NODE-FOLDER` shows no repair, and start the nodes that are down. With --force these decrees may be lost"
+                    "decrees {first} to {last} of the order have only {found} copies on the \
+                     learners that stay. Wait until `twostep status --dir NODE-DIR` shows no \
+                     repair, and start the nodes that are down. With --force these decrees may be \
+                     lost"
                 );
             }
             if !std::mem::replace(&mut has_told, true) {

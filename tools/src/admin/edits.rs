@@ -98,7 +98,8 @@ pub fn sign(connection: &Connection, path: &Path, mut signed: SignedEdits) -> Re
         // The key of an admin may be on a machine without a network.
         Err(error) if Status::of(&error) == Some(Status::Busy) && signed.is_numbered() => {
             print_notice!(
-                "the cluster does not answer, so the folder may not know its last changes, nor its members: {}",
+                "the cluster does not answer, so the directory may not know its last changes, nor \
+                 its members: {}",
                 explained(&error)
             );
             None

@@ -253,7 +253,9 @@ pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
         } => {
             let before = now.admins();
             if let Some(unknown) = remove.iter().find(|admin| before.get(**admin).is_none()) {
-                bail!("client {unknown} is no admin; `twostep cluster clients list` marks them");
+                bail!(
+                    "client {unknown} is not an admin; `twostep cluster clients list` marks them"
+                );
             }
             let stay = before.identities.iter();
             let stay = stay.filter(|admin| !remove.contains(&admin.client_id()));
@@ -316,14 +318,16 @@ fn explain(cluster: &Cluster, after: &Configuration, next: &Successor, ownership
             .filter(|it| !identities.contains(it))
         {
             print_notice!(
-                "  {} is no admin any more",
+                "  {} is no longer an admin",
                 ownership.in_words(admin.client_id())
             );
         }
     }
     if new > 0 {
         let left = after.f().saturating_sub(new);
-        print_notice!("Until the new nodes have the state, the cluster bears {left} other faults");
+        print_notice!(
+            "Until the new nodes have the state, the cluster tolerates {left} other faults"
+        );
     }
 }
 
@@ -370,7 +374,7 @@ fn explain_node(
 
 pub fn confirm() -> Result<()> {
     if !io::stdin().is_terminal() {
-        bail!("nobody can answer whether to go on; say so with --yes");
+        bail!("cannot ask for confirmation; confirm with --yes");
     }
     print_notice!("Go on? [y/N]");
     let mut answer = String::new();

@@ -21,13 +21,13 @@ pub fn show_change(file: &ClusterFile, change: &Change, ownership: &Ownership) -
         Change::SetClientWithoutOrder(entry) => show_rights(None, entry, false, ownership),
         Change::RevokeClient(client) => {
             print_notice!(
-                "  client {} may use the cluster no more",
+                "  client {} may no longer use the cluster",
                 ownership.in_words(*client)
             );
             show_losses(ownership);
         }
         Change::Withdraw => {
-            print_notice!("  the change of the nodes that is under way is taken back");
+            print_notice!("  the pending membership change is withdrawn");
         }
         Change::NextEpoch(bytes) => {
             control::warn(&epochs::show_next(file, bytes, ownership)?, ownership);
@@ -162,7 +162,9 @@ fn show_rights(
     );
     if ownership.names.keys_of(client) != id {
         print_notice!(
-            "  WARNING: these are not known as its present keys. While the client is listed, its present keys get these rights. Otherwise these keys count again, even if they have leaked"
+            "  WARNING: these are not known as its current keys. While the client is listed, its \
+             current keys get these rights. Otherwise these keys count again, even if they have \
+             leaked"
         );
     }
     if entry.trusted {
@@ -181,7 +183,8 @@ fn show_rights(
 
 pub fn show_rekey(client: ClientId, keys: &str, ownership: &Ownership) {
     print_notice!(
-        "  client {} gets the keys {keys}\n  their holder can act in its name, with its producers, consumers and quota. Its present keys can do nothing any more",
+        "  client {} gets the keys {keys}\n  their holder can act in its name, with its producers, \
+         consumers and quota. Its current keys stop working",
         ownership.in_words(client)
     );
 }

@@ -35,7 +35,7 @@ fn replaceable(path: PathBuf) -> Result<PathBuf, &'static str> {
     let is_change = |text: String| text.contains("[[signature]]");
     match !has_content || file::read(&path).is_ok_and(is_change) {
         true => Ok(path),
-        false => Err("this file exists, and is no signed change; name another one"),
+        false => Err("this file exists, and is not a signed change; name another one"),
     }
 }
 

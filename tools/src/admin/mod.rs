@@ -255,7 +255,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                 }
                 Err(error) => {
                     print_notice!(
-                        "the cluster does not answer, so the folder may not know its last changes, nor its members: {}",
+                        "the cluster does not answer, so the directory may not know its last \
+                         changes, nor its members: {}",
                         twostep_engine::node::program::explained(&error)
                     );
                     Ownership::default()
@@ -293,7 +294,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             });
         }
         ClusterCommand::Withdraw { how } => {
-            print_notice!("this takes back the change that waits for its new nodes");
+            print_notice!("this withdraws the change that waits for its new nodes");
             how.ask_at_terminal()?;
             return ordering::propose(connection, Change::Withdraw, how);
         }

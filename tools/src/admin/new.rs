@@ -105,7 +105,8 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
             format!(". With {count} nodes, choose --mode {mode}")
         });
         bail!(
-            "{count} members: mode {mode} needs {one} nodes to bear one faulty node, {two} for two, {three} for three{other}"
+            "{count} members: mode {mode} needs {one} nodes to tolerate one faulty node, {two} for \
+             two, {three} for three{other}"
         );
     };
     if args.out.exists() {
@@ -186,7 +187,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     print_line!("{}", organisations_in_words(&args.members, f, mode));
     founding::show(configuration);
     print_notice!(
-        "{} of {admins} admins must sign a change. Give {out} to everybody. Each lets its folders join, compares the fingerprint, \
+        "{} of {admins} admins must sign a change. Give {out} to everybody. Each lets its directories join, compares the fingerprint, \
          and starts its nodes:\n  twostep join DIR --cluster {out}\n  twostep node --config DIR/config.toml",
         plan.admins.1
     );
@@ -196,7 +197,8 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
             .write_for(configuration.cluster().to_string(), &members_file)?;
         let file = crate::output::quoted(&members_file);
         print_notice!(
-            "Once the nodes run, the admins name the members:\n  twostep cluster sign {file} --cluster ADMIN-FOLDER\n  twostep cluster submit {file} --cluster ADMIN-FOLDER"
+            "Once the nodes run, the admins name the members:\n  twostep cluster sign {file} \
+             --cluster ADMIN-DIR\n  twostep cluster submit {file} --cluster ADMIN-DIR"
         );
     }
     Ok(ExitCode::SUCCESS)
@@ -221,7 +223,8 @@ fn organisations_in_words(members: &[Named], f: usize, mode: FaultModel) -> Stri
         0 => {
             let most = sizes[0];
             format!(
-                "no organisation {may} as a whole: one has {most} nodes, and the cluster bears {f}. To change that, give each organisation at most {f}"
+                "no organisation {may} as a whole: one has {most} nodes, and the cluster tolerates \
+                 {f}. To change that, give each organisation at most {f}"
             )
         }
         bears => format!("any {bears} of {all} organisations {may}"),

@@ -185,7 +185,8 @@ impl View<'_> {
     fn check_epoch(&self) -> Result<()> {
         if self.epoch() != self.known {
             bail!(
-                "nothing changed: a change of the nodes has begun epoch {} meanwhile; look at `twostep cluster show`",
+                "nothing changed: a membership change has begun epoch {} meanwhile; look at \
+                 `twostep cluster show`",
                 self.epoch()
             );
         }
@@ -218,7 +219,7 @@ impl View<'_> {
                 let would_show = limits.reply_bytes_max as usize >= 2 * nodes * NODE_BYTES;
                 (
                     would_show,
-                    "no change of the nodes waits, so there is nothing to take back",
+                    "no membership change is pending, so there is nothing to withdraw",
                 )
             }
             Change::Withdraw | Change::NextEpoch(_) => (false, ""),

@@ -35,7 +35,8 @@ pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: us
             "a learner of an ABCI chain must stay able to order blocks, so it can neither have a quota nor be read-only"
         }
         ClusterRefusal::Expired => {
-            "the change has expired; make it anew. If it is new, compare this machine's clock with the agreed time"
+            "the change has expired; make it again. If it is new, compare this machine's clock \
+             with the agreed time"
         }
         ClusterRefusal::BadName => NAME_RULE,
         ClusterRefusal::NameTaken => {
@@ -64,13 +65,15 @@ pub fn refusal_as_error(client: &Client, refusal: ClusterRefusal, signatures: us
             "the list of clients is half full, so the change needs the signatures; pass --out"
         }
         ClusterRefusal::StillServes => {
-            "the member would keep a node or an admin; make the change anew"
+            "the member would keep a node or an admin; make the change again"
         }
         ClusterRefusal::EpochWaits => {
-            "another change of the nodes is under way. Make yours anew when that one has begun, or take it back with `twostep cluster withdraw`"
+            "another membership change is in progress. Make yours again when that one has begun, \
+             or cancel it with `twostep cluster withdraw`"
         }
         ClusterRefusal::BadEpoch => {
-            "the next epoch does not fit the present one, or names keys that were replaced; make the change anew"
+            "the next epoch does not fit the current one, or names keys that were replaced; make \
+             the change again"
         }
         ClusterRefusal::ExternalMachine => {
             "compression is not available with an external state machine, such as an ABCI application"

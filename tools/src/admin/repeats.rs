@@ -27,7 +27,7 @@ fn all_epochs(folder: &ClientFolder) -> Result<Vec<Cluster>> {
     let mut epochs = vec![Cluster::new(&first.configuration, &first.nodes())];
     for birth in folder.births() {
         let next = epochs.last().and_then(|last| last.succeed(birth));
-        epochs.push(next.context("an epoch in the admin's folder is damaged")?);
+        epochs.push(next.context("an epoch in the admin's directory is damaged")?);
     }
     Ok(epochs)
 }

@@ -246,7 +246,7 @@ async fn show_loss(
     for one in consumers {
         if !one.is_overrun() && one.cursor().decree.0 < then.expired {
             print_notice!(
-                "  THIS OVERRUNS consumer {:?} of client {}, which stands at {}",
+                "  THIS OVERRUNS consumer {:?} of client {}, which is at {}",
                 one.name(),
                 one.client(),
                 one.cursor()
@@ -297,7 +297,7 @@ fn order(
             Ok(())
         }
         RetentionAnswer::Refused(_) => bail!(refused(
-            "too few of the present admins have signed exactly this change; make it again"
+            "too few of the current admins have signed exactly this change; make it again"
         )),
         other => bail!("the cluster answered {other:?} to the change"),
     })?;

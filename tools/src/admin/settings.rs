@@ -188,8 +188,8 @@ pub fn explain(now: &Configuration, after: &Configuration) {
     if let Some(time) = after.time_set_back() {
         let ago = i128::from(wall_clock().0) - i128::from(time.0);
         print_notice!(
-            "  the agreed time is set back to what this machine's clock showed {} s ago, and goes on with the nodes' clocks. \
-             Clients of release 0.1.0 cannot follow",
+            "  the agreed time is set back to what this machine's clock showed {} s ago, and then \
+             advances with the nodes' clocks. Clients of release 0.1.0 cannot follow",
             ago / 1_000_000_000
         );
     }

@@ -121,8 +121,9 @@ fn order(connection: &Connection, decision: &SkipDecision) -> Result<ExitCode> {
     })?;
     ensure!(
         has_passed,
-        "the decision may be ordered, but the learners have not passed block {height}. `twostep status --dir NODE-FOLDER` says what they \
-         wait for; an application that has failed needs a restart. Then repeat this command"
+        "the decision may be ordered, but the learners have not passed block {height}. `twostep \
+         status --dir NODE-DIR` says what they wait for; an application that has failed needs a \
+         restart. Then repeat this command"
     );
     Ok(done(height))
 }
@@ -151,10 +152,16 @@ fn is_skipped(connection: &Connection, height: u64) -> Result<bool> {
             match block_fate(client, height).await? {
                 Some(BlockFate::Skipped) => return Ok(true),
                 Some(BlockFate::Executed) => {
-                    bail!("too late: applications have executed block {height}; mend those that still wait for it")
+                    bail!(
+                        "too late: applications have executed block {height}; repair those that \
+                         still wait for it"
+                    )
                 }
                 Some(BlockFate::Missing) => {
-                    bail!("the learners do not wait at block {height}; `twostep status --dir NODE-FOLDER` names the block that halts a node")
+                    bail!(
+                        "the learners do not wait at block {height}; `twostep status --dir \
+                         NODE-DIR` names the block that halts a node"
+                    )
                 }
                 None => {}
             }

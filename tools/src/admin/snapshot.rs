@@ -23,9 +23,12 @@ pub fn run(connection: &Connection, wait: Option<Duration>) -> Result<ExitCode> 
         let decree = make_snapshot(client, session).await?;
         if wait == Some(Duration::ZERO) {
             print_notice!("the snapshot is ordered, and may not be certified yet");
-        } else if let Err(why) = wait_for_certificate(client, decree, wait, connection.timeout).await {
+        } else if let Err(why) =
+            wait_for_certificate(client, decree, wait, connection.timeout).await
+        {
             let what = format!(
-                "the snapshot after decree {decree} is ordered, but NOT certified so far: {why}. Run `twostep status --dir NODE-FOLDER`"
+                "the snapshot after decree {decree} is ordered, but NOT certified so far: {why}. \
+                 Run `twostep status --dir NODE-DIR`"
             );
             return Err(Failure(Status::Unknown, what).into());
         }

@@ -102,7 +102,8 @@ impl Survey {
         }
         if silent.len() > after.f() {
             bail!(
-                "nodes {} do not answer, and the cluster would bear only {} of them; start or remove them first",
+                "nodes {} do not answer, and the cluster would tolerate only {} of them; start or \
+                 remove them first",
                 silent.join(", "),
                 after.f()
             );

@@ -57,8 +57,9 @@ impl Waiting {
         };
         if wanted != self.next || has_other_time {
             bail!(
-                "nothing changed: another change of the nodes is under way, and `twostep cluster show` says whom it \
-                 waits for. Make yours anew when that one has begun, or take it back with `twostep cluster withdraw`"
+                "nothing changed: another membership change is in progress, and `twostep cluster \
+                 show` says whom it waits for. Make yours again when that one has begun, or cancel \
+                 it with `twostep cluster withdraw`"
             );
         }
         Ok(())
@@ -91,8 +92,8 @@ pub async fn wait_for_epoch(
     ordered_in: Epoch,
     successor: &[u8],
 ) -> Result<ExitCode> {
-    const GONE: &str = "the change did not begin: another admin has withdrawn or replaced it. \
-                        Look at `twostep cluster show`, then make the change anew";
+    const GONE: &str = "the change did not begin: another admin has withdrawn or replaced it. Look \
+                        at `twostep cluster show`, then make the change again";
     let transport = connection.folder()?.cluster.carrier.transport;
     let until = Instant::now() + connection.timeout;
     let has_ended = |cluster: &Cluster| cluster.configuration.epoch() > ordered_in;
@@ -128,8 +129,8 @@ pub async fn wait_for_epoch(
         }
     }
     bail!(
-        "the change waits for its new nodes, and has not begun. Repeat this command to wait for it again. \
-         `twostep cluster withdraw` takes it back{}",
+        "the change waits for its new nodes, and has not begun. Repeat this command to wait for it \
+         again. `twostep cluster withdraw` cancels it{}",
         obstacles
             .iter()
             .flat_map(|line| ["\n", line])

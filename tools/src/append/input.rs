@@ -31,8 +31,8 @@ pub enum Batching {
 pub enum InputFormat {
     /// The value of one operation, as it is
     Raw,
-    /// JSON with `operation_base64`, and perhaps `key_base64`, `record_headers` and `is_null`. `client
-    /// follow --format json` writes it
+    /// JSON with `operation_base64`, and optionally `key_base64`, `record_headers` and `is_null`.
+    /// `client follow --format json` writes it
     Json,
 }
 
@@ -52,7 +52,7 @@ impl InputFormat {
             InputFormat::Json => match str::from_utf8(line.trim_ascii()) {
                 Ok("") => Ok(None),
                 Ok(text) => RecordLine::parse(text).map(Some),
-                Err(_) => Err("this is no UTF-8".to_owned()),
+                Err(_) => Err("this is not UTF-8".to_owned()),
             },
         }
     }

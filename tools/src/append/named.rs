@@ -86,7 +86,9 @@ pub async fn append(
     let mut run = Run::new(client, name, producer);
     if is_newcomer && args.resume && run.earlier == 0 {
         let why = format!(
-            "this client has appended nothing as {name:?}, but a client from before the restore may have; this run has appended nothing. Use the old client's folder, after `twostep join OLD --cluster FILE`. If the name is new, leave --resume out once"
+            "this client has appended nothing as {name:?}, but a client from before the restore \
+             may have; this run has appended nothing. Use the old client's directory, after \
+             `twostep join OLD --cluster FILE`. If the name is new, leave --resume out once"
         );
         bail!(Failure(Status::Refused, why));
     }
@@ -231,7 +233,8 @@ impl<'a> Run<'a> {
             }
             task::ready!(deadline.as_mut().poll(context));
             let why = format!(
-                "no answer within --timeout, so the lines from {oldest} on may be appended or not"
+                "no answer within --timeout, so the lines from {oldest} on may or may not be \
+                 appended"
             );
             Poll::Ready(Err(Failure(Status::Unknown, why).into()))
         })
@@ -269,7 +272,7 @@ impl<'a> Run<'a> {
             false => Status::of(error).unwrap_or(Status::Failed),
         };
         let done = match self.reached.get().line {
-            0 if status == Status::Unknown => "no line is surely appended".to_owned(),
+            0 if status == Status::Unknown => "no line is known to be appended".to_owned(),
             0 => "this run has appended nothing".to_owned(),
             line => format!("the input is appended up to line {line}"),
         };

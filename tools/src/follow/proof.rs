@@ -43,7 +43,7 @@ pub async fn write(
         path.metadata().is_ok_and(|about| about.len() > 0) && !crate::check::is_proof(path);
     anyhow::ensure!(
         !is_other,
-        "{}: exists and is no proof; choose another file",
+        "{}: exists and is not a proof; choose another file",
         path.display()
     );
     let beside = path

@@ -129,7 +129,7 @@ impl Processes {
         let folder = tempfile::Builder::new()
             .prefix("twostep-baseline-")
             .tempdir()
-            .context("cannot make a temporary folder")?;
+            .context("cannot make a temporary directory")?;
         interrupt.add_folder(folder.path());
         let mut processes = Processes {
             children: Vec::new(),

@@ -172,7 +172,8 @@ impl ChaosArgs {
             && let Some(kind) = self.only.iter().find(|kind| kind.needs_journals())
         {
             bail!(
-                "--only {}: nodes that forget when they end cannot all bear it; leave --durability memory out",
+                "--only {}: nodes without journals cannot all tolerate it; leave --durability \
+                 memory out",
                 kind.name()
             );
         }
@@ -180,7 +181,7 @@ impl ChaosArgs {
             && let Some(kind) = self.only.iter().find(|kind| kind.is_lie())
         {
             bail!(
-                "--only {}: mode crash bears nodes that stop, not nodes or clients that lie",
+                "--only {}: mode crash tolerates nodes that stop, not nodes or clients that lie",
                 kind.name()
             );
         }

@@ -105,7 +105,7 @@ impl LocalCluster {
         let folder = tempfile::Builder::new()
             .prefix("twostep-")
             .tempdir()
-            .context("cannot make a temporary folder")?;
+            .context("cannot make a temporary directory")?;
         interrupt.add_folder(folder.path());
         let address = |port: u16| Address::Socket((Ipv4Addr::LOCALHOST, port).into());
         let plan = TestnetPlan {

@@ -124,7 +124,7 @@ pub struct DevArgs {
     /// Do not open the live page in a browser
     #[arg(long)]
     no_browser: bool,
-    /// Print the verdict as a last line of JSON
+    /// Print the verdict as JSON on the last line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -154,7 +154,8 @@ impl DevArgs {
         let (model, f) = (self.cluster.model(), self.cluster.f);
         if model == FaultModel::Crash && !self.misbehave.is_empty() {
             bail!(
-                "--misbehave: mode crash bears nodes that stop, not nodes that lie; leave --mode out"
+                "--misbehave: mode crash tolerates nodes that stop, not nodes that lie; leave \
+                 --mode out"
             );
         }
         let (count, learners) = (testnet::nodes_of(model, f), self.cluster.learners()?);

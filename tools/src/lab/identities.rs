@@ -29,7 +29,7 @@ pub fn configs(
     }
     let config = |place: u16| {
         let own = of_client(&following(folder, flag, place)?).with_context(|| {
-            format!("{flag} {count} needs as many folders of clients (`twostep testnet --clients`)")
+            format!("{flag} {count} needs as many client directories (`twostep testnet --clients`)")
         })?;
         let mut config = first.clone();
         config.setup = own.setup;
@@ -48,7 +48,7 @@ fn following(folder: &Path, flag: &str, places: u16) -> Result<PathBuf> {
     let number = name.and_then(|name| name.strip_prefix("client-")?.parse::<u32>().ok());
     let Some(number) = number else {
         bail!(
-            "{flag} needs a folder that is named client-K, not {}",
+            "{flag} needs a directory that is named client-K, not {}",
             folder.display()
         );
     };

@@ -22,8 +22,8 @@ pub fn nearer_leader(nodes: &[&NodeStatus]) -> Option<String> {
     let saves = now - best;
     (saves >= SAVES_MS_MIN && saves >= now * SAVES_MIN).then(|| {
         format!(
-            "node {nearest} would serve the present clients about {saves:.0} ms sooner than node {}: \
-             `twostep lead {nearest} --dir LEADER-FOLDER` lets it lead",
+            "node {nearest} would serve the current clients about {saves:.0} ms sooner than node \
+             {}: `twostep lead {nearest} --dir LEADER-DIR` lets it lead",
             leader.node
         )
     })
@@ -50,7 +50,7 @@ mod tests {
             node(2, 80.0, Some(20.0)),
         ];
         let words = hint(&nodes).unwrap();
-        assert!(words.starts_with("node 1 would serve the present clients about 40 ms sooner"));
+        assert!(words.starts_with("node 1 would serve the current clients about 40 ms sooner"));
         nodes[1].may_lead = false;
         assert!(hint(&nodes).unwrap().starts_with("node 2 "));
         nodes[2].ready = false;

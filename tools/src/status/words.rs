@@ -171,7 +171,7 @@ fn state(status: &NodeStatus) -> Vec<String> {
     let space = SpaceStatus::of(status).filter(|_| status.journal.is_some());
     lines.extend(space.map(|it| format!("the disk {}", it.forecast_in_words())));
     if status.lacks_state {
-        lines.push("fetches the state: it is new, or missed a change of the nodes".to_owned());
+        lines.push("fetches the state: it is new, or missed a membership change".to_owned());
     }
     if let Some(lying) = &status.misbehaviour
         && let Some(strategy) = &lying.strategy

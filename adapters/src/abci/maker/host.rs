@@ -189,7 +189,8 @@ impl<'a> Maker<'a> {
             _ => {}
         }
         if matches!(census, Census::Diverged | Census::TooFew) {
-            let why = "too few learners are up with equal results; see `twostep status --dir NODE-FOLDER`";
+            let why =
+                "too few learners are up with equal results; see `twostep status --dir NODE-DIR`";
             self.log_failure(why.to_owned());
         }
         census

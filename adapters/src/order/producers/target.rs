@@ -50,7 +50,7 @@ pub(super) fn append_head<'a>(
             _ => {
                 return Err(unknown(
                     &parameter,
-                    "`generation` and `sequence`, and perhaps `mark_base64`",
+                    "`generation` and `sequence`, and optionally `mark_base64`",
                 ));
             }
         };

@@ -77,7 +77,7 @@ function string.rep(text, count) return rep(text, text == "" and 0 or count) end
 string.gfind, string.dump = string.gmatch, nil
 getmetatable("").__metatable = false
 
-function math.randomseed(seed) host.random(assert(tonumber(seed), "the seed is no number")) end
+function math.randomseed(seed) host.random(assert(tonumber(seed), "the seed is not a number")) end
 function math.random(low, high)
   if not low then return host.random() end
   if not high then low, high = 1, low end

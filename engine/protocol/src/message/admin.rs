@@ -126,7 +126,9 @@ pub enum AdminReply {
 /// Why a request of an admin changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ChangeRefused {
-    #[error("this client is no admin of the cluster; use the folder of one, such as admin-0")]
+    #[error(
+        "this client is not an admin of the cluster; use the directory of one, such as admin-0"
+    )]
     NotAdmin,
     #[error("the request has no meaning for this version of the cluster")]
     Malformed,
@@ -135,7 +137,8 @@ pub enum ChangeRefused {
     )]
     Signatures { needed: u64 },
     #[error(
-        "a signature does not verify; it may be of another cluster, of somebody who is no admin, or of another change"
+        "a signature does not verify; it may be for another cluster or another change, or its \
+         signer is not an admin"
     )]
     BadSignature,
     #[error(
@@ -155,14 +158,15 @@ pub enum ChangeRefused {
     )]
     Successor,
     #[error(
-        "{needed} nodes that execute requests must go on doing so, since the new ones do not know the state yet: change fewer nodes at once"
+        "{needed} nodes that execute requests must continue to do so, since the new ones do not \
+         know the state yet: change fewer nodes at once"
     )]
     Learners { needed: u64 },
-    #[error("no change of the members is under way")]
+    #[error("no membership change is in progress")]
     NothingToWithdraw,
-    #[error("the members are just changing; try again when that change has begun")]
+    #[error("the membership is changing; try again when that change has begun")]
     Over,
-    #[error("no change that is under way makes this node a member")]
+    #[error("no pending change makes this node a member")]
     NotPlanned,
     #[error(
         "the change lowers a setting that can only grow, or its limits could stop the cluster; make it again with `twostep cluster set`, which names the setting"

@@ -16,7 +16,7 @@ pub enum WireError {
         found: u64,
         limit: u64,
     },
-    #[error("{found} is no {what}")]
+    #[error("{found} is not a valid {what}")]
     Case { what: &'static str, found: u8 },
     #[error("{0} are not strictly ascending")]
     Order(&'static str),

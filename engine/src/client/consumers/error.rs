@@ -18,7 +18,8 @@ pub enum ConsumerError {
     Unknown,
     /// The consumer stands at this later cursor.
     #[error(
-        "the consumer stands at {0}, and only moves forwards; to go back, ask for a rewind: `--rewind`, or `\"rewind\":true` over HTTP"
+        "the consumer is at {0}, and only moves forwards; to go back, ask for a rewind: \
+         `--rewind`, or `\"rewind\":true` over HTTP"
     )]
     Behind(Cursor),
     /// A follower would get this error: the cursor is gone, beyond the end or of another cluster.

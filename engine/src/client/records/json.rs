@@ -42,7 +42,7 @@ impl RecordLine<'_> {
     /// Reads one line. The error says what is wrong with it.
     pub fn parse(line: &str) -> Result<Record, String> {
         if !line.starts_with('{') {
-            return Err("this is no object of JSON".to_owned());
+            return Err("this is not a JSON object".to_owned());
         }
         let line: RecordLine<'_> = serde_json::from_str(line).map_err(|why| {
             let why = why.to_string();
@@ -55,10 +55,10 @@ impl RecordLine<'_> {
     pub fn into_record(self) -> Result<Record, String> {
         let decode = |text: Option<String>, field: &str| {
             let decoded = text.map(|text| BASE64.decode(text)).transpose();
-            decoded.map_err(|_| format!("`{field}` is no Base64"))
+            decoded.map_err(|_| format!("`{field}` is not Base64"))
         };
         let value = BASE64.decode(&*self.operation_base64);
-        let value = value.map_err(|_| "this is no Base64".to_owned())?;
+        let value = value.map_err(|_| "this is not Base64".to_owned())?;
         let is_null = self.is_null == Some(true);
         if is_null && !value.is_empty() {
             return Err("with `is_null`, `operation_base64` must be empty".to_owned());

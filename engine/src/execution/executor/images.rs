@@ -237,5 +237,5 @@ impl<S: StateMachine> Executor<S> {
 }
 
 fn broken_registry() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "these are no clients")
+    io::Error::new(io::ErrorKind::InvalidData, "this is not a list of clients")
 }

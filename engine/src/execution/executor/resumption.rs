@@ -109,7 +109,7 @@ impl<S: StateMachine> Executor<S> {
         };
         let unreadable = |why| StateTrouble {
             kind: TroubleKind::Failing,
-            what: "cannot read the note of the database in the folder `state`".to_owned(),
+            what: "cannot read the note of the database in the directory `state`".to_owned(),
             why,
         };
         let mut first = Vec::new();

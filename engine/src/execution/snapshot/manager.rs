@@ -397,7 +397,7 @@ impl SnapshotManager {
             Ok(bytes) if good(&bytes) => bytes,
             Err(error) if !is_damage(&error) => {
                 // The asker turns to another learner. The next start reads the files again.
-                warn!("{error}; this node serves that snapshot no more");
+                warn!("{error}; this node no longer serves that snapshot");
                 return self.forget(decree);
             }
             _ => return self.set_aside(decree),

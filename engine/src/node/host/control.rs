@@ -167,7 +167,7 @@ impl Host {
         }
         if readiness.missing.contains(successor) {
             return Err(format!(
-                "node {successor} does not take part; `twostep status --dir NODE-FOLDER` says why"
+                "node {successor} does not take part; `twostep status --dir NODE-DIR` says why"
             ));
         }
         info!("the operator wants node {successor} to lead");

@@ -238,8 +238,9 @@ impl Install {
             executor.fail(StateTrouble {
                 kind: TroubleKind::Interrupted,
                 what: format!(
-                    "this program cannot read the cluster's snapshot after decree {}, in the folder `snapshots`; start the program, \
-                     and the `state_machine`, of the other nodes",
+                    "this program cannot read the cluster's snapshot after decree {}, in the \
+                     directory `snapshots`; start the program, and the `state_machine`, of the \
+                     other nodes",
                     snapshot.decree
                 ),
                 why: why.to_string(),

@@ -102,7 +102,7 @@ impl Host {
                 &Identity::generate()?,
             );
             self.epochs.add(birth)?;
-            info!("epoch {epoch} begins without node {me}: it is no member any more, and ends");
+            info!("epoch {epoch} begins without node {me}: it is no longer a member, and exits");
             return Ok(false);
         };
         // On failure the directory stays in the old epoch, because only a binary that supports the

@@ -75,10 +75,11 @@ pub enum BackupError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(
-        "{0}: no certified snapshot; expected a backup, or the folder of a learner that has a journal and has made a snapshot"
+        "{0}: no certified snapshot; expected a backup, or the directory of a learner that has a \
+         journal and has made a snapshot"
     )]
     NoSnapshot(PathBuf),
-    #[error("{0}: {1}; use another backup, or the folder of another node")]
+    #[error("{0}: {1}; use another backup, or the directory of another node")]
     Unreadable(PathBuf, io::Error),
     #[error(
         "{0}: expected the backup that this cluster began with; copy it here, for example from another node"
@@ -305,7 +306,7 @@ impl Draft {
         write_tail: impl FnOnce() -> io::Result<T>,
     ) -> Result<T, BackupError> {
         let made = file_system::create_folder(folder);
-        made.map_err(cannot(folder, "make this new folder"))?;
+        made.map_err(cannot(folder, "make this new directory"))?;
         let fill = || {
             // The tail comes first, because a running node drops its journal as it makes snapshots.
             let told = write_tail().map_err(cannot(folder, "copy the newest decrees"))?;

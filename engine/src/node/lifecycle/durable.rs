@@ -278,7 +278,7 @@ impl Durable {
             }
             if platform::since(told_at) >= TELL_EVERY {
                 told_at = platform::now();
-                info!("executing the journal again: at decree {decree}");
+                info!("replaying the journal: at decree {decree}");
             }
             // If the state machine is in trouble, the digest means nothing, and this function fails
             // below.
@@ -377,15 +377,15 @@ fn install_newest<S: StateMachine>(
     let installed = executor.install(&certificate.snapshot, &mut *source);
     if let Some(mut trouble) = executor.trouble() {
         if trouble.kind == TroubleKind::Full {
-            trouble.why +=
-                ". An earlier state stays until the new one is whole, unless you remove its folder";
+            trouble.why += ". An earlier state stays until the new one is whole, unless you remove \
+                 its directory";
         }
         return Err(trouble.into());
     }
     if let Err(why) = installed {
         let what = format!(
-            "this snapshot is sound, but this program cannot read it: {why}. Nothing was removed: start the program, and the \
-             `state_machine`, that wrote it"
+            "this snapshot is intact, but this program cannot read it: {why}. Nothing was removed: \
+             start the program, and the `state_machine`, that wrote it"
         );
         return Err(FileError::whole(&FolderStore::path_of(folder, decree), what).into());
     }
@@ -497,7 +497,7 @@ mod tests {
         assert!(
             error
                 .to_string()
-                .contains("4.chunks: this snapshot is sound"),
+                .contains("4.chunks: this snapshot is intact"),
             "{error}"
         );
         assert_eq!(

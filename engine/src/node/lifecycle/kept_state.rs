@@ -56,7 +56,8 @@ pub(crate) fn resume<S: StateMachine>(
     let is_behind = lacks_snapshot || (newest..decree).contains(&order.saved());
     if results != Some(signed) || is_behind && (!has_gap() || snapshots.newest().is_some()) {
         info!(
-            "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"
+            "the state on disk, of decree {decree}, does not fit the journal and the snapshots: \
+             the node rebuilds it"
         );
         return Ok(None);
     }

@@ -40,7 +40,7 @@ impl PatientFolder {
             // No task of the simulator can block.
             if !is_full || !self.stall.is_running() || is_mounted() {
                 if has_waited && written.is_ok() {
-                    info!("{path}: the state is written again");
+                    info!("{path}: the state can be written again");
                 }
                 return written;
             }

@@ -51,7 +51,7 @@ impl StatePlace {
         let folder = open_folder(&self.path, self.faults.as_ref());
         let below = folder.map_err(|why| StateTrouble {
             kind: TroubleKind::Failing,
-            what: "cannot open the folder of the state".to_owned(),
+            what: "cannot open the directory of the state".to_owned(),
             why: why.to_string(),
         })?;
         let stall = self.stall.clone();

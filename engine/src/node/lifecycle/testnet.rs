@@ -101,7 +101,7 @@ impl TestnetPlan {
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub enum TestnetError {
     #[error(
-        "{0}: already holds a cluster; choose another folder, or remove this one with its keys"
+        "{0}: already holds a cluster; choose another directory, or remove this one with its keys"
     )]
     Exists(PathBuf),
     #[error(transparent)]
@@ -332,7 +332,8 @@ fn define_in(
 pub fn join(folder: &Path, cluster: &Path) -> Result<Option<NodeId>, TestnetError> {
     let path = folder.join(CLUSTER_FILE);
     if path.exists() {
-        let what = "this folder belongs to a cluster already; make new keys in another one with `twostep keygen`";
+        let what = "this directory belongs to a cluster already; make new keys in another one with \
+             `twostep keygen`";
         return Err(FileError::whole(&path, what).into());
     }
     let file = ClusterFile::load(cluster)?;
@@ -495,7 +496,7 @@ mod tests {
         let unreadable = overrides_of_environment(vec![("TWOSTEP_T0_MS".into(), foreign)]);
         let error = unreadable.err().unwrap().to_string();
         assert!(
-            error.starts_with("TWOSTEP_T0_MS: expected text in UTF-8"),
+            error.starts_with("TWOSTEP_T0_MS: expected UTF-8 text"),
             "{error}"
         );
         let (bad, _) = overrides_of_environment(variable("TWOSTEP_T0_MS", "soon")).unwrap();
@@ -537,7 +538,7 @@ mod tests {
         error("chmod 600");
         let nowhere = ClientFolder::load(folder.path()).err().unwrap().to_string();
         assert!(
-            nowhere.contains("expected the folder of a client, such as client-0"),
+            nowhere.contains("expected a client directory, such as client-0"),
             "{nowhere}"
         );
     }

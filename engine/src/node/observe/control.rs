@@ -170,14 +170,15 @@ impl PendingRequest {
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub enum ControlError {
     #[error(
-        "{0}: no node runs from this folder ({1}); start it, or look at its log. If it is new, it waits until an admin adds it"
+        "{0}: no node runs from this directory ({1}); start it, or look at its log. If it is new, \
+         it waits until an admin adds it"
     )]
     NotRunning(PathBuf, io::Error),
     #[error("{path}: cannot make the control socket: {source}", path = path.display())]
     Listen { path: PathBuf, source: io::Error },
     #[error("{path}: the node does not answer: {source}", path = path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path}: expected an answer in JSON, found: {what}; do node and command have the same version?", path = path.display())]
+    #[error("{path}: expected a JSON answer, found: {what}; do node and command have the same version?", path = path.display())]
     Answer { path: PathBuf, what: String },
     /// The node refused the request.
     #[error("the node refused: {0}")]
@@ -505,7 +506,10 @@ mod tests {
         let error = status(folder.path(), true, PATIENCE)
             .expect_err("no process listens")
             .to_string();
-        assert!(error.contains("no node runs from this folder"), "{error}");
+        assert!(
+            error.contains("no node runs from this directory"),
+            "{error}"
+        );
         let (server, answering, stop) = serve_from(folder.path());
         assert_eq!(
             ask(folder.path(), &Request::Heal {}, PATIENCE).unwrap(),

@@ -34,11 +34,11 @@ const NODE_DOWN: Remedy = Remedy(
 );
 const NO_QUORUM: Remedy = Remedy(
     "More than f nodes down",
-    "Bring the missing nodes back with their folders. Remove no files.",
+    "Bring the missing nodes back with their directories. Remove no files.",
 );
 const SPLIT: Remedy = Remedy(
     "Split network",
-    "Run `twostep doctor --dir NODE-FOLDER` on both machines.",
+    "Run `twostep doctor --dir NODE-DIR` on both machines.",
 );
 const DISK_FULL: Remedy = Remedy(
     "Disk full",
@@ -60,7 +60,7 @@ const DIVERGED: Remedy = Remedy(
 );
 const HALTED: Remedy = Remedy(
     "Halted at a block",
-    "Read the log of its application. The node goes on voting.",
+    "Read the log of its application. The node continues to vote.",
 );
 const APPLICATION_DIVERGED: Remedy = Remedy(
     "An ABCI application diverged",
@@ -68,7 +68,8 @@ const APPLICATION_DIVERGED: Remedy = Remedy(
 );
 const CLOCK: Remedy = Remedy(
     "Clock wrong",
-    "Repair its time service. If its clock is right, run `twostep status --dir NODE-FOLDER` for all nodes.",
+    "Repair its time service. If its clock is right, run `twostep status --dir NODE-DIR` for all \
+     nodes.",
 );
 const VOTE_AHEAD: Remedy = Remedy(
     "Clock wrong",
@@ -93,7 +94,7 @@ const FEW_COPIES: Remedy = Remedy(
 );
 const ORDER_LOST: Remedy = Remedy(
     "Too few copies",
-    "Bring back a node that has them, with its old folder.",
+    "Bring back a node that has them, with its old directory.",
 );
 const CONSUMER_BEHIND: Remedy = Remedy(
     "Consumer behind",
@@ -107,7 +108,7 @@ const FALLS_BEHIND: Remedy = Remedy(
 );
 const ASK_IT: Remedy = Remedy(
     "First look",
-    "Run `twostep status --dir NODE-FOLDER` for that node.",
+    "Run `twostep status --dir NODE-DIR` for that node.",
 );
 const GATEWAY_LINK: Remedy = Remedy(
     "Gateway lacks a link",

@@ -44,13 +44,15 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
         (false, _) if agreeing.without_disks.len() > agreeing.f => {
             let nodes = listed(&agreeing.without_disks);
             format!(
-                "orders: NO, {counts}; nodes {nodes} lost their disks or run on old copies of their folders: more \
-                 than f = {}, so they cannot come back by themselves. See \"More than f lost disks\" in docs/disks.md",
+                "orders: NO, {counts}; nodes {nodes} lost their disks or run on old copies of \
+                 their directories: more than f = {}, so they cannot come back by themselves. See \
+                 \"More than f lost disks\" in docs/disks.md",
                 agreeing.f
             )
         }
         (false, _) if role.serving >= role.needed => format!(
-            "orders: NO, {counts}; enough nodes take part, but requests wait, and the nodes cannot tell why. Look at their logs, and run `twostep doctor --dir NODE-FOLDER`"
+            "orders: NO, {counts}; enough nodes take part, but requests wait, and the nodes cannot \
+             tell why. Look at their logs, and run `twostep doctor --dir NODE-DIR`"
         ),
         (false, _) => {
             let missing = missing_in_words(&agreeing.missing);

@@ -83,7 +83,7 @@ impl SpaceStatus {
         match self.lasts_seconds {
             None => "shows no steady growth".to_owned(),
             Some(0) => "is full".to_owned(),
-            Some(seconds) => format!("lasts {} at the present rate", rough_time(seconds)),
+            Some(seconds) => format!("lasts {} at the current rate", rough_time(seconds)),
         }
     }
 }
@@ -122,7 +122,7 @@ mod tests {
         status.counters.extend(space.clone().counters());
         assert_eq!(
             space.forecast_in_words(),
-            "lasts 3 hours at the present rate"
+            "lasts 3 hours at the current rate"
         );
         assert!(space.is_filling(2000.0) && !space.is_filling(60.0));
         assert_eq!(SpaceStatus::of(&status), Some(space));

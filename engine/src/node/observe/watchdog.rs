@@ -126,7 +126,7 @@ impl Watchdog {
                 std::mem::replace(&mut lock(&self.0)[work as usize].is_logged, is_stalled);
             match (was_stalled, is_stalled) {
                 (false, true) => warn!(
-                    "this node has STALLED: {}; `twostep status --dir NODE-FOLDER` says what to do",
+                    "this node has STALLED: {}; `twostep status --dir NODE-DIR` says what to do",
                     work.symptom()
                 ),
                 (true, false) => info!("the stall of {} has ended", work.name()),

@@ -176,7 +176,7 @@ impl Check<'_> {
             .ok_or_else(damaged)?;
         if epoch_of(self.epochs, Decree(decree)).is_some_and(|it| it.cluster().0 != note.cluster) {
             return Err(invalid_data(format!(
-                "decree {decree} is of another cluster"
+                "decree {decree} belongs to another cluster"
             )));
         }
         let limits = self.epochs[self.epochs.len() - 1].limits();

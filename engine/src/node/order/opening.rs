@@ -144,7 +144,7 @@ fn discard(folder: &Path, first: u64) -> io::Result<()> {
     }
     Shelf::set_aside(folder, first)?;
     let notes = notes.display();
-    warn!("{notes}: it has no sound note, so the node has set it aside");
+    warn!("{notes}: it has no intact note, so the node has set it aside");
     Ok(())
 }
 

@@ -80,7 +80,8 @@ pub fn parse_filter(filter: &str) -> Result<Targets> {
     {
         let _ = writeln!(
             io::stderr(),
-            "WARNING: log_filter: `{word}` is none of off, error, warn, info, debug and trace, so it names a module. All others log from warn up"
+            "WARNING: log_filter: `{word}` is not one of off, error, warn, info, debug and trace, \
+             so it names a module. All others log from warn up"
         );
         targets = targets.with_default(tracing::Level::WARN);
     }

@@ -107,7 +107,7 @@ impl EarlySignals {
                 Arc::clone(&is_starting),
             )?;
         }
-        let signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).context("cannot take signals")?;
+        let signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).context("cannot handle signals")?;
         Ok(EarlySignals {
             signals,
             is_starting,

@@ -36,10 +36,12 @@ pub enum ClientFolderError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(
-        "{0}: no cluster.toml in it; expected the folder of a client, such as client-0 in the folder that `twostep testnet` wrote. A folder that `twostep keygen` made gets the file from `twostep join`"
+        "{0}: no cluster.toml in it; expected a client directory, such as client-0 in the \
+         directory that `twostep testnet` wrote. A directory that `twostep keygen` made gets the \
+         file from `twostep join`"
     )]
     NoClient(PathBuf),
-    #[error("{0}: already has keys; choose another folder")]
+    #[error("{0}: already has keys; choose another directory")]
     HasKeys(PathBuf),
     #[error("{path}: {source}", path = .path.display())]
     Weak { path: PathBuf, source: WeakKey },
@@ -87,7 +89,8 @@ impl ClientFolder {
             return Err(ClientFolderError::HasKeys(folder.to_owned()));
         }
         if folder.join(JOURNAL_FOLDER).exists() {
-            let what = "this is the folder of a node that has run; put its keys back, or choose another folder";
+            let what = "a node has already run in this directory; put its keys back, or choose \
+                 another directory";
             return Err(FileError::whole(folder, what).into());
         }
         fs::create_dir_all(folder).map_err(cannot_write(folder))?;

@@ -72,9 +72,10 @@ pub enum ConfigError {
     #[error("{source_name}: {what}")]
     Setting { source_name: String, what: String },
     #[error(
-        "identity {identity}: its public identity {found} is not the one of node {node} in {cluster}; \
-         use the identity that was made with this cluster, or correct `node` in {config}. If the folder has lost \
-         its epoch-* folders, fetch them with `twostep join FOLDER --from ADDRESS`"
+        "identity {identity}: its public identity {found} is not the one of node {node} in \
+         {cluster}; use the identity that was made with this cluster, or correct `node` in \
+         {config}. If the directory has lost its epoch-* directories, fetch them with `twostep \
+         join DIR --from ADDRESS`"
     )]
     Foreign {
         identity: PathBuf,
@@ -119,7 +120,7 @@ pub fn overrides_of_environment(
             continue;
         };
         let value = value.into_string().map_err(|value| ConfigError::Setting {
-            what: format!("expected text in UTF-8, found {value:?}"),
+            what: format!("expected UTF-8 text, found {value:?}"),
             source_name: name.clone(),
         })?;
         overrides.push(Override {
@@ -352,7 +353,7 @@ fn check_folder(path: &Path, folder: &Path, identity: &Path) -> Result<(), FileE
     let of_keys = identity.parent().unwrap_or(folder);
     let has_journal = |folder: &Path| folder.join(JOURNAL_FOLDER).exists();
     let what = if !folder.is_dir() {
-        format!("data_dir: {} is no folder", folder.display())
+        format!("data_dir: {} is not a directory", folder.display())
     } else if has_journal(of_keys) && !has_journal(folder) {
         format!(
             "the journal of this node is not in {}, but beside its keys; set data_dir = {:?}",

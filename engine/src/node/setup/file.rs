@@ -44,8 +44,9 @@ pub fn read(path: &Path) -> Result<String, FileError> {
                 &format!("; it is a link to {}, which is not there", target.display())
             }
             (ErrorKind::NotFound, _) if is_of_folder => {
-                "; check the path. If a node's folder lacks it, copy it from the folder that `twostep testnet` made, or from its \
-                 backup; one that `twostep keygen` made gets it from `twostep join`. A configuration apart from its folder needs `data_dir`"
+                "; check the path. If a node's directory lacks it, copy it from the directory that \
+                 `twostep testnet` made, or from its backup; one that `twostep keygen` made gets \
+                 it from `twostep join`. A configuration apart from its directory needs `data_dir`"
             }
             _ => "",
         };

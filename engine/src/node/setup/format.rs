@@ -31,8 +31,9 @@ pub(crate) fn check(path: &Path, text: &str) -> Result<(), FileError> {
     let what = match named {
         Some(found) if found != VERSION => other_format(found, VERSION),
         None if Format2Cluster::parse(text).is_some() => {
-            "an older version of twostep made this folder (format 2). Stop all nodes, put their folders and \
-             those of the clients into one folder OLD, and run `twostep migrate --from OLD --dir NEW`"
+            "an older version of twostep made this directory (format 2). Stop all nodes, put their \
+             directories and those of the clients into one directory OLD, and run `twostep migrate \
+             --from OLD --dir NEW`"
                 .to_owned()
         }
         _ => return Ok(()),

@@ -68,7 +68,8 @@ impl SecretFile {
             !self.secrets.contains(last) && self.parts().any(|one| one.len() > last.len())
         };
         if next.open_end.as_ref().is_some_and(is_cut) {
-            let what = "it seems half-written, because its last secret is shorter than a present one; if it is whole, end it with a line break";
+            let what = "it seems half-written, because its last secret is shorter than a current \
+                 one; if it is whole, end it with a line break";
             return Err(FileError::whole(&self.path, what));
         }
         Ok(next)

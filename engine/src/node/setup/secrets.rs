@@ -85,9 +85,9 @@ fn follow(mut present: SecretFile, secrets: &watch::Sender<Vec<Digest>>) {
                     present.clone_from(next);
                     secrets.send_replace(digests(next));
                     let (path, count) = (next.path.display(), next.parts().count());
-                    info!("read {path} again; secrets that hold now: {count}");
+                    info!("read {path} again; secrets that are now valid: {count}");
                 }
-                Err(why) => warn!("the earlier secrets still hold: {why}"),
+                Err(why) => warn!("the earlier secrets remain valid: {why}"),
             }
         }
         last = found;

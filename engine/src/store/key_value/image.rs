@@ -109,7 +109,7 @@ pub(super) fn read(
             } else if found >= keys && key.len() > 8 && value.is_empty() {
                 keep_timed(TimedEntry::Deadline(key));
             } else {
-                return Err(broken("an entry stands in the wrong place"));
+                return Err(broken("an entry is in the wrong place"));
             }
             found += 1;
         }

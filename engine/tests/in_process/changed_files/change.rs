@@ -122,7 +122,7 @@ impl Case<'_> {
     fn follow(&self, error: &str) -> bool {
         let folder = self.folder.path();
         let removals = [
-            ("move the folder", JOURNAL_FOLDER),
+            ("move the directory", JOURNAL_FOLDER),
             ("move these snapshots away", "snapshots"),
             ("or remove it: a good start", "state-machine.toml"),
         ];

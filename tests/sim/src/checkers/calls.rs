@@ -131,7 +131,7 @@ fn by_key<'a>(
             }),
             None if reply.is_none_or(|reply| reply == Reply::Invalid) => {}
             None => judgement.violated(format!(
-                "number {seq} of session {session} is no operation and was answered \"{}\"",
+                "number {seq} of session {session} is not an operation and was answered \"{}\"",
                 interner.reply_words(reply)
             )),
         }

@@ -43,7 +43,7 @@ impl<'f> World<'f> {
             Err(_) if self.epochs.is_other_birth(epoch, bytes, pool) => Ok(None),
             Err(_) if matches!(from, End::Node(node) if self.byzantine.contains(node)) => Ok(None),
             Err(error) => {
-                let what = format!("{from} sent {to} bytes that are no message: {error}");
+                let what = format!("{from} sent {to} bytes that are not a message: {error}");
                 found(Property::Conduct, what)
             }
         }

@@ -78,7 +78,7 @@ struct Args {
     /// The number of measurements, each with a new cluster
     #[arg(long, value_name = "N", default_value_t = 1)]
     rounds: u32,
-    /// Keep the folders of the clusters here, with the logs of the nodes
+    /// Keep the directories of the clusters here, with the logs of the nodes
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }

@@ -47,8 +47,8 @@ fn check(name: &str, quorums: Quorums, orders: Vec<Order>) -> usize {
 #[test]
 fn one_order_in_small_windows() {
     let orders = || orders(limits(2, 1, 1), &[Change::Withdraw, Change::Ready]);
-    assert_eq!(check("mode C, K=1, W=2", crash(1), orders()), 7_322);
-    assert_eq!(check("mode L, K=1, W=2", lean(1), orders()), 7_322);
+    assert_eq!(check("mode crash, K=1, W=2", crash(1), orders()), 7_322);
+    assert_eq!(check("mode lean, K=1, W=2", lean(1), orders()), 7_322);
     assert_eq!(check("mode F, K=1, W=2", fab(1), orders()), 54_396);
 }
 
@@ -56,7 +56,7 @@ fn one_order_in_larger_windows(form: Form) {
     let orders = |changes| orders(limits(4, 2, 2), changes);
     if form == Form::Small {
         let all = orders(&[Change::Withdraw, Change::Ready]);
-        assert_eq!(check("mode C, K=2, W=4", crash(1), all), 738_975);
+        assert_eq!(check("mode crash, K=2, W=4", crash(1), all), 738_975);
     } else {
         let withdrawn = orders(&[Change::Withdraw]);
         assert_eq!(check("mode F, K=2, W=4", fab(1), withdrawn), 9_921_310);

@@ -249,7 +249,7 @@ impl OneDecree {
 
     /// Endorses all that can be endorsed. The liars do, and with them one correct acceptor is enough.
     fn endorse(&self, state: &mut State) {
-        let endorse = self.quorums.endorse.expect("mode L endorses plans");
+        let endorse = self.quorums.endorse.expect("mode lean endorses plans");
         assert_eq!(endorse, self.learners.liars + 1, "one correct acceptor");
         for regency in 1..self.learners.regencies {
             if state.acceptors.iter().any(|a| a.promised == regency) {

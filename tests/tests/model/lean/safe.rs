@@ -30,7 +30,7 @@ pub fn orders(regencies: usize) -> impl Iterator<Item = Vec<Leader>> {
 #[ignore = "slow"]
 fn four_nodes_with_every_order_of_leaders() {
     let states = orders(3).map(|leaders| {
-        let name = format!("mode L, n=4, leaders {leaders:?}");
+        let name = format!("mode lean, n=4, leaders {leaders:?}");
         holds(&name, OneDecree::new(lean(1), &leaders))
     });
     assert_eq!(states.sum::<usize>(), 361_964);
@@ -40,7 +40,7 @@ fn four_nodes_with_every_order_of_leaders() {
 fn four_nodes_with_clocks(form: Form) {
     let (regencies, expected) = form.pick((2, 8967), (3, 1_324_946));
     let states = orders(regencies).map(|leaders| {
-        let name = format!("mode L with clocks, n=4, leaders {leaders:?}");
+        let name = format!("mode lean with clocks, n=4, leaders {leaders:?}");
         holds(&name, OneDecree::new(lean(1), &leaders).with_clocks())
     });
     assert_eq!(states.sum::<usize>(), expected);
@@ -49,7 +49,7 @@ fn four_nodes_with_clocks(form: Form) {
 /// Lying leaders can do whatever correct ones do.
 fn four_nodes_with_lying_leaders(form: Form) {
     let leaders = vec![Leader::Lying; form.pick(3, 4)];
-    let name = format!("mode L, n=4, leaders {leaders:?}");
+    let name = format!("mode lean, n=4, leaders {leaders:?}");
     let states = holds(&name, OneDecree::new(lean(1), &leaders));
     assert_eq!(states, form.pick(49_854, 3_553_272));
 }
@@ -57,7 +57,7 @@ fn four_nodes_with_lying_leaders(form: Form) {
 /// In the small form the two liars vote and report, but do not lead.
 fn nine_nodes_with_two_liars(form: Form) {
     let leaders = [form.pick(Leader::Correct, Leader::Lying); 2];
-    let name = format!("mode L, n=9, leaders {leaders:?}");
+    let name = format!("mode lean, n=9, leaders {leaders:?}");
     let states = holds(&name, OneDecree::new(lean(2), &leaders));
     assert_eq!(states, form.pick(18_684, 295_203));
 }

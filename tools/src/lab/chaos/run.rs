@@ -375,7 +375,7 @@ impl<'a> ChaosRun<'a> {
         };
         if self.args.keep && !verdict.is_clean() {
             let folder = self.faults.cluster.keep_folder().display();
-            self.screen.line(&format!("the folder {folder} is kept"));
+            self.screen.line(&format!("the directory {folder} is kept"));
         }
         Ok(verdict)
     }

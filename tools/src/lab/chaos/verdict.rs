@@ -69,7 +69,8 @@ impl ChaosVerdict {
         let unjudged =
             "; more than f clocks jumped, so later deadlines and holders were not judged";
         format!(
-            "  one shared folder: {} calls through gateways, {} commands, {} locks, {} idle spells; {} wrong{}",
+            "  one shared directory: {} calls through gateways, {} commands, {} locks, {} idle \
+             spells; {} wrong{}",
             grouped(users.gateway_calls),
             grouped(users.commands),
             grouped(users.locks),

@@ -71,7 +71,7 @@ impl LocalCluster {
     /// [`finish_change`](Self::finish_change) until it is done.
     pub fn begin_change(&mut self, change: NodeChange, node: NodeId) -> Result<()> {
         if self.change.is_some() {
-            bail!("another change of the nodes is under way");
+            bail!("another membership change is in progress");
         }
         let (now, model, f) = (
             &self.configuration,
@@ -214,7 +214,7 @@ impl LocalCluster {
         for (mut process, keys) in change.newcomers {
             process.id = present
                 .find(&keys)
-                .ok_or_else(|| anyhow!("a new node is no member"))?;
+                .ok_or_else(|| anyhow!("a new node is not a member"))?;
             self.nodes.push(process);
         }
         self.nodes.sort_by_key(|node| node.id);

@@ -321,7 +321,7 @@ impl<'a> DevRun<'a> {
         let is_new = cluster.changes() && !cluster.configuration().nodes().contains(node);
         if is_new || cluster.leaves(node) {
             self.screen
-                .line(&format!("node {node} is just joining or leaving"));
+                .line(&format!("node {node} is still joining or leaving"));
             return false;
         }
         if self.faults.cluster.down().contains(&node) {
@@ -372,7 +372,7 @@ impl<'a> DevRun<'a> {
     /// Lets an admin change the nodes. It takes a dead node, a faulty one, or else one that does not lead.
     fn change(&mut self, change: NodeChange) -> Result<()> {
         if self.faults.cluster.changes() {
-            self.screen.line("the nodes are just changing");
+            self.screen.line("the membership is changing");
             return Ok(());
         }
         self.observe();
@@ -392,8 +392,8 @@ impl<'a> DevRun<'a> {
             NodeChange::Remove => format!("node {node} leaves"),
             NodeChange::Replace => format!("a new node takes the place of node {node}"),
             NodeChange::Rekey => format!("node {node} gets new keys"),
-            NodeChange::F2 => "nodes join, so that the cluster bears f = 2".to_owned(),
-            NodeChange::CrashToFab => "nodes join, so that the cluster bears lies".to_owned(),
+            NodeChange::F2 => "nodes join, so that the cluster tolerates f = 2".to_owned(),
+            NodeChange::CrashToFab => "nodes join, so that the cluster tolerates lies".to_owned(),
         });
         self.faults.inject(&FaultAction::Change(change, node))
     }
@@ -425,7 +425,7 @@ impl<'a> DevRun<'a> {
             side.count() >= quorum
         };
         let effect = if decides(one) || decides(other) {
-            format!("the half with {quorum} acceptors goes on")
+            format!("the half with {quorum} acceptors continues")
         } else {
             format!(
                 "no half has the {quorum} acceptors that decide, so the order stalls until you heal it"

@@ -14,7 +14,7 @@ pub enum Malformed {
     Truncated(&'static str),
     #[error("{0} bytes follow the last request or bundle")]
     Trailing(usize),
-    #[error("{found} is no kind of {what}")]
+    #[error("{found} is not a valid kind of {what}")]
     Kind { what: &'static str, found: u8 },
     #[error("{what} of {found} is above the limit of {limit}")]
     Limit {

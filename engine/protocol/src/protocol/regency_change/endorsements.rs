@@ -140,7 +140,7 @@ impl RegencyChange {
     }
 
     fn count_endorsements(&mut self, turn: &mut Turn<'_>) {
-        let needed = turn.member.quorums().endorse.expect("mode L");
+        let needed = turn.member.quorums().endorse.expect("mode lean");
         self.endorsements.count(needed);
         turn.agenda.adopt_plan = true;
     }

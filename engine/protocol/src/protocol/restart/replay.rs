@@ -28,7 +28,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Key(#[from] WeakKey),
     #[error(
-        "record {place} of the journal, counted from 1, contradicts what stands before it: {why}"
+        "record {place} of the journal, counted from 1, contradicts the earlier records: {why}"
     )]
     Contradiction { place: u64, why: Contradiction },
     #[error("the newest {what} in the journal does not hold: {why}")]

@@ -322,7 +322,8 @@ impl Store for FolderStore {
         let mut names = FileKind::ALL.iter().map(|(kind, _)| kind.name(decree));
         match names.try_for_each(|name| aside::set_aside(&*self.folder, &name)) {
             Ok(()) => warn!(
-                "{}: this snapshot is damaged. Its files end with `.damaged`, and stay until the node has a sound one that is as new",
+                "{}: this snapshot is damaged. Its files end with `.damaged`, and stay until the \
+                 node has an intact one that is as new",
                 path.display()
             ),
             Err(error) => warn!("cannot set a damaged snapshot aside: {error}"),

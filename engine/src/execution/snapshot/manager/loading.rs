@@ -136,7 +136,7 @@ impl SnapshotManager {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "the snapshot after decree {decree} is of another cluster, epoch or release"
+            "the snapshot after decree {decree} belongs to another cluster, epoch or release"
         )))
     }
 

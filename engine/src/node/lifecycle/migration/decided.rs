@@ -62,8 +62,9 @@ pub fn above(folders: &OldFolders, base: Decree) -> Result<Vec<(Decree, BodyPlac
                 .collect();
             if votes.len() < needed {
                 return Err(format!(
-                    "too few folders to be sure of decree {decree}: {} of the {all} acceptors know it, and {needed} are needed. \
-                     Add the folders of the other nodes. If all are here, run the old cluster until its learners agree, and stop it again",
+                    "too few directories to be sure of decree {decree}: {} of the {all} acceptors \
+                     know it, and {needed} are needed. Add the directories of the other nodes. If \
+                     all are here, run the old cluster until its learners agree, and stop it again",
                     votes.len()
                 ));
             }
@@ -76,7 +77,8 @@ pub fn above(folders: &OldFolders, base: Decree) -> Result<Vec<(Decree, BodyPlac
                 .find_map(|journal| journal.bodies.get(&value));
             let body = body.ok_or_else(|| {
                 format!(
-                    "no journal has the body of decree {decree}; add the folders of the other nodes"
+                    "no journal has the body of decree {decree}; add the directories of the other \
+                     nodes"
                 )
             })?;
             bodies.push((decree, body.clone()));

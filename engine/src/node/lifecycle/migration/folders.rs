@@ -48,7 +48,7 @@ impl OldFolders {
                     files.push(file);
                 }
                 None if is_node => warn(format!(
-                    "{} is left out: it has no sound {CLUSTER_FILE} of format 2",
+                    "{} is left out: it has no valid {CLUSTER_FILE} of format 2",
                     path.display()
                 )),
                 _ if path.join(IDENTITY_FILE).exists() => {
@@ -62,14 +62,15 @@ impl OldFolders {
         }
         let Some(first) = files.first() else {
             return Err(
-                "expected one folder for each node of format 2 in it. If this is the folder of one node, name the folder above. Newer formats need no migration"
+                "expected one directory for each node of format 2 in it. If this is the directory \
+                 of one node, name the directory above. Newer formats need no migration"
                     .to_owned(),
             );
         };
         if let Some(other) = files.iter().position(|file| file.id() != first.id()) {
             let (one, other) = (paths[0].display(), paths[other].display());
             return Err(format!(
-                "{one} and {other} are of different clusters; leave only those of one"
+                "{one} and {other} belong to different clusters; leave only those of one"
             ));
         }
         let locks = paths.iter().filter_map(|path| lock(path).transpose());
@@ -80,7 +81,7 @@ impl OldFolders {
             match Journal::read(&path.join(JOURNAL_FOLDER), &scope) {
                 Ok((node, _)) if journals.contains_key(&node) => {
                     return Err(format!(
-                        "two folders are of node {node}; leave only the newer one"
+                        "two directories belong to node {node}; leave only the newer one"
                     ));
                 }
                 Ok((node, journal)) => drop(journals.insert(node, journal)),

@@ -73,7 +73,7 @@ pub fn migrate(
     let unusable = |why: String| MigrationError::Old(old.to_owned(), why);
     if lies_within(new, old) {
         let why = format!(
-            "{} lies within it; choose a new folder elsewhere",
+            "{} lies within it; choose a new directory elsewhere",
             new.display()
         );
         return Err(unusable(why));

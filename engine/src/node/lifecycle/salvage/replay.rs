@@ -59,7 +59,7 @@ pub(crate) fn adopt_order(
     }
     let moved =
         file_system::rename_durably(&old, &own).and_then(|()| file_system::sync_folder(&backup));
-    Ok(moved.map_err(cannot(&old, "move it into the node's folder"))?)
+    Ok(moved.map_err(cannot(&old, "move it into the node's directory"))?)
 }
 
 /// Loads the state before the first decree, if the cluster began with a backup. `folder` is the node's.

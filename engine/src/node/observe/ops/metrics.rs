@@ -106,7 +106,8 @@ const OF_SPACE: &[Metric<SpaceStatus>] = &[
     (Gauge, "disk_lasts_seconds", "Estimated time until the disk is full. Absent unless it is filling.", |s| count(s.lasts_seconds?)),
     (Gauge, "disk_reserve_file_bytes", "Space reserved for committing a shorter retention when the disk is full.", |s| count(s.reserve_file_bytes)),
     (Gauge, "gate_shut", "Whether the node refuses operations because disks are full.", |s| flag(s.is_gate_shut)),
-    (Counter, "order_wasted_bytes", "Bytes of ordered requests that were no executed operation, such as duplicates. Counted only if a retention is set.", |s| count(s.wasted_bytes)),
+    (Counter, "order_wasted_bytes", "Bytes of ordered requests that were not executed as operations, such as duplicates. \
+         Counted only if a retention is set.", |s| count(s.wasted_bytes)),
     (Gauge, "rationed_clients", "Clients throttled for requests that execute nothing.", |s| Some(s.rationed.len() as f64)),
     (Counter, "wasteful_leaders", "How often the node has suspected a leader for wasting space.", |s| count(s.wasteful_leaders)),
 ];

@@ -33,7 +33,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         let failure = check(&folder, root, &mut pace).await.err();
         let failure = failure.filter(|_| file_system::exists(&folder));
         match &failure {
-            None => health.on_repaired(&folder, "it is sound again"),
+            None => health.on_repaired(&folder, "it is intact again"),
             // Report only a second failure, because an operator may have been copying the files.
             Some(error) if has_failed => health.advise(&folder, error, ADVICE),
             Some(_) => {}

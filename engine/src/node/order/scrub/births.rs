@@ -15,7 +15,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             pace.on_read(bytes.len()).await;
             let file = file_system::open(path, file_system::Access::Read);
             if !file_system::differs_on_device(file, bytes) {
-                health.on_repaired(path, "it is sound again");
+                health.on_repaired(path, "it is intact again");
                 continue;
             }
             health.on_damage(path, "it is not the birth that the node has verified");

@@ -202,7 +202,7 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
             .into_iter()
             .for_each(|run| contents.fill_gap(run));
         drop(contents);
-        return upkeep.order.health.on_repaired(&path, "it is sound again");
+        return upkeep.order.health.on_repaired(&path, "it is intact again");
     }
     drop(contents);
     let what = match missed {
@@ -225,8 +225,8 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
         Ok(()) => upkeep
             .order
             .health
-            .on_repaired(&path, "the node has kept its sound decrees"),
-        Err(error) => warn!("{}: cannot mend it: {error}", path.display()),
+            .on_repaired(&path, "the node has kept its intact decrees"),
+        Err(error) => warn!("{}: cannot repair it: {error}", path.display()),
     }
 }
 

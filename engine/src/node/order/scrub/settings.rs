@@ -141,7 +141,7 @@ impl WatchedFile {
             return;
         };
         if !file_system::differs_on_device(file_system::open(path, Access::Read), bytes) {
-            return health.on_repaired(path, "it is sound again");
+            return health.on_repaired(path, "it is intact again");
         }
         // Open the file before comparing the stamp, so that old keys never overwrite a newer file.
         let file = file_system::open(path, Access::Write);

@@ -123,7 +123,7 @@ impl SnapshotScrub<'_, '_> {
                 .upkeep
                 .order
                 .health
-                .on_repaired(&path, "it is sound again");
+                .on_repaired(&path, "it is intact again");
         }
         Ok(())
     }
@@ -188,7 +188,7 @@ impl SnapshotScrub<'_, '_> {
         self.store.mend(decree, kind, range, &bytes)?;
         health.on_repaired(
             &path,
-            "the node has written the sound piece of another learner",
+            "the node has written the intact piece of another learner",
         );
         Ok(intact)
     }

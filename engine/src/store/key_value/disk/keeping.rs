@@ -48,7 +48,7 @@ impl DiskKeyValue {
                 Ok(None) => {}
                 Err(why) if trouble.cause.get().is_some_and(is_damage) => {
                     let path = folder.path().join(DATABASE_FILE);
-                    warn!("{}: {why}; the node makes it anew", path.display());
+                    warn!("{}: {why}; the node rebuilds it", path.display());
                     is_damaged = true;
                 }
                 // Whatever its kind, no checksum has failed.

@@ -91,7 +91,7 @@ impl Connection for Client {
                 return Ok(client);
             }
         }
-        Err("no node of etcd leads".into())
+        Err("no etcd node leads".into())
     }
 
     async fn write(&mut self, mut puts: Vec<Put>) -> Result<()> {

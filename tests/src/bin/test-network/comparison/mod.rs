@@ -43,14 +43,14 @@ const NODES: usize = 3;
 
 #[derive(Args, Clone, Debug)]
 pub struct Comparison {
-    /// Also measure etcd and NATS JetStream, by turns. `twostep bench` can then have only the options
-    /// `--keys`, which it needs, `--clients`, `--pipeline`, `--op-bytes` and `--for`
+    /// Also measure etcd and NATS JetStream, alternating with twostep. `twostep bench` can then
+    /// have only the options `--keys`, which it needs, `--clients`, `--pipeline`, `--op-bytes` and `--for`
     #[arg(long)]
     compare: bool,
-    /// The program of etcd
+    /// The etcd program
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     etcd: PathBuf,
-    /// The program of NATS
+    /// The NATS program
     #[arg(long, value_name = "FILE", default_value = "nats-server")]
     nats_server: PathBuf,
 }

@@ -96,5 +96,5 @@ pub fn place_of(cursor: &str) -> Result<Place> {
             index: index.parse().ok()?,
         })
     };
-    parse().with_context(|| format!("{cursor:?} is no cursor"))
+    parse().with_context(|| format!("{cursor:?} is not a cursor"))
 }
