@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_one_word_and_no_flag() {
+    fn a_path_is_one_word_and_not_a_flag() {
         let paths = ["net/é-0", "my net", "it's $HOME", "-x", ""];
         let expected = ["net/é-0", "'my net'", r"'it'\''s $HOME'", "./-x", "."];
         assert_eq!(paths.map(|path| quoted(path.as_ref())), expected);

@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_files_and_folders_are_named() {
+    fn missing_files_and_directories_are_named() {
         let (folder, path) = folder_and_path();
         let error = Identity::load(&path).unwrap_err();
         let words = error.to_string();

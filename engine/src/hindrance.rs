@@ -76,7 +76,7 @@ mod tests {
     use crate::order::messages::{Answer, THROTTLED};
 
     #[test]
-    fn a_notice_keeps_its_bytes_and_is_no_answer() {
+    fn a_notice_keeps_its_bytes_and_is_not_an_answer() {
         let notice = Hindrance::NoSpace.to_notice();
         assert_eq!(hex::encode(&notice), format!("7e{}0502", "00".repeat(16)));
         assert_eq!(Hindrance::of_notice(&notice), Some(Hindrance::NoSpace));

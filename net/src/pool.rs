@@ -471,7 +471,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "leaves a body of 3 bytes")]
-    fn a_slice_cannot_leave_its_body_though_the_buffer_goes_on() {
+    fn a_slice_cannot_leave_its_body_though_the_buffer_is_longer() {
         let _ = Pool::default().copy(b"abc").slice(..4);
     }
 

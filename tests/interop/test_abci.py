@@ -333,7 +333,7 @@ class Makers(unittest.TestCase):
             cluster.wait_ready()
             self.assertEqual((cluster.rpc("health"), cluster.commit("deposit ann 1")["code"]), ({}, 0))
 
-    def test_a_chain_that_stands_says_so_everywhere_until_the_runbook_is_followed(self):
+    def test_a_stalled_chain_says_so_everywhere_until_the_runbook_is_followed(self):
         with AbciCluster("abci-store PORT") as cluster:
             cluster.commit("first=1")
             cluster.wait_ready()

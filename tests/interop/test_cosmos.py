@@ -90,7 +90,7 @@ class Sdk(unittest.TestCase):
             self.assertEqual(sequence(), "300")
             self.assertEqual([node for node in nodes if "DIVERGED" in chain.log(f"node-{node}")], [])
 
-    def test_a_chain_of_the_release_goes_on(self):
+    def test_a_chain_of_the_release_continues(self):
         with Chain(True) as chain:
             unpack(chain, "sdk")
             before = json.loads((chain.path / "chain.json").read_text())
@@ -184,7 +184,7 @@ class KvStore(unittest.TestCase):
             self.assertIn("Tx too large", error(chain, f"/broadcast_tx_sync?tx=%22a={'1' * 9000}%22"))
             chain.wait_equal([0, 1, 2, 3])
 
-    def test_a_node_with_another_genesis_says_so_and_goes_on_with_the_right_one(self):
+    def test_a_node_with_another_genesis_says_so_and_continues_with_the_right_one(self):
         with Chain(False) as chain:
             own = chain.path / "node-3/genesis.json"
             own.write_text(json.dumps(json.loads(own.read_text()) | {"chain_id": "other"}))

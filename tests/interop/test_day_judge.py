@@ -191,7 +191,7 @@ class Judge(unittest.TestCase):
         self.history.appends.append(replace(self.history.appends[3], key="other"))
         self.breaks("exactly_once")
 
-    def test_an_unknown_append_is_no_invention(self):
+    def test_an_unknown_append_is_not_an_invention(self):
         self.history.appends[3].place = None
         self.breaks("no_request_fails")
 

@@ -181,7 +181,7 @@ class Upgrade(InOneOrder):
         self.assertEqual([self.call(old, 1, PAY), self.call(new, 2, PAY)], [{"result": float("inf")}] * 2)
         self.check_equal()
 
-    def test_a_replica_that_a_command_has_stopped_goes_on_with_the_new_code(self):
+    def test_a_replica_that_a_command_has_stopped_continues_with_the_new_code(self):
         def apply(db, command, context):
             return next(iter(command))
 

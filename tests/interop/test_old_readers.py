@@ -135,7 +135,7 @@ class OldReaders:
                 cluster.run(f"{self.old} keygen new --cluster client-0/cluster.toml")
                 self.assertEqual(*[(cluster.path / folder / "cluster.toml").read_text() for folder in ("new", "client-0")])
 
-    def test_changes_folders_and_a_mirror_of_a_later_epoch(self):
+    def test_changes_directories_and_a_mirror_of_a_later_epoch(self):
         with Cluster(f"{SMALL} --admins 2 --admins-needed 2") as cluster:
             cluster.start_nodes()
 

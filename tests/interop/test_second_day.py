@@ -161,7 +161,7 @@ class Restarts(unittest.TestCase):
 
 
 class Divergence(unittest.TestCase):
-    def test_the_runbook_mends_one_node_half_of_them_and_all(self):
+    def test_the_runbook_repairs_one_node_half_of_them_and_all(self):
         (block,) = [one for one in pages.blocks("docs/runbook.md") if one.heading == "An ABCI application diverged"]
         with Chain(True) as chain:
             (chain.path / "mend.sh").write_text(block.text)
@@ -203,13 +203,13 @@ class Divergence(unittest.TestCase):
 
 
 class Releases(unittest.TestCase):
-    def test_a_chain_and_a_gateway_of_0_2_0_go_on_through_the_upgrade(self):
+    def test_a_chain_and_a_gateway_of_0_2_0_continue_through_the_upgrade(self):
         self.upgrade_from(released("0.2.0"))
 
-    def test_a_chain_and_a_gateway_of_0_3_0_go_on_through_the_upgrade(self):
+    def test_a_chain_and_a_gateway_of_0_3_0_continue_through_the_upgrade(self):
         self.upgrade_from(released("0.3.0"))
 
-    def test_a_chain_and_a_gateway_of_0_4_0_go_on_through_the_upgrade(self):
+    def test_a_chain_and_a_gateway_of_0_4_0_continue_through_the_upgrade(self):
         self.upgrade_from(released("0.4.0"))
 
     def upgrade_from(self, old):
@@ -242,7 +242,7 @@ class Releases(unittest.TestCase):
             ports.pop()
             both_serve()
 
-    def test_the_stored_chain_of_the_sdk_goes_on_in_the_newest_version(self):
+    def test_the_stored_chain_of_the_sdk_continues_in_the_newest_version(self):
         with Chain(True) as chain:
             unpack(chain, "sdk")
             chain.begin()

@@ -201,7 +201,7 @@ fn nodes_without_journals_start_for_the_first_time_as_their_log_says() {
 
 #[test]
 #[ignore = "slow"]
-fn dev_bears_as_many_faults_as_its_error_says() {
+fn dev_tolerates_as_many_faults_as_its_error_says() {
     let faults = "--for 3s --kill-at 1s=1 --kill-at 1s=2";
     run(twostep(&format!("dev {faults}"))).refused("at most f = 1 nodes may be faulty");
     dev(&format!("{faults} --f 2"));
@@ -239,7 +239,7 @@ fn a_node_takes_faults_once_it_is_started_as_its_refusals_say() {
 /// "More than f lost disks" in docs/disks.md.
 #[test]
 #[ignore = "slow"]
-fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest() {
+fn a_cluster_on_old_copies_of_its_directories_is_named_and_continues_with_the_newest() {
     let mut testnet = Testnet::running(6, SMALL);
     let backups = testnet.dir.path().join("backups");
     fs::create_dir(&backups).unwrap();

@@ -245,7 +245,7 @@ fn many_identities_sign_and_each_call_is_executed_once() {
 
 #[test]
 #[ignore = "slow"]
-fn one_identity_has_hundreds_of_processes_and_one_too_many_is_told_so() {
+fn one_identity_has_hundreds_of_processes_and_one_too_many_gets_an_error() {
     use twostep_engine::client::Client;
     use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
 

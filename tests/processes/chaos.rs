@@ -63,7 +63,7 @@ fn nothing_is_lost_under_any_fault() {
 
 #[test]
 #[ignore = "slow"]
-fn users_of_one_folder_get_right_answers_around_idle_spells() {
+fn users_of_one_directory_get_right_answers_around_idle_spells() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("users");
     let flags = "--only kill-one --rounds 2 --idle-every 1 --seed 1 --users-history";
@@ -93,7 +93,7 @@ fn users_of_one_folder_get_right_answers_around_idle_spells() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn all_nodes_lose_their_power_again_and_again() {
+fn all_nodes_lose_their_power_repeatedly() {
     let (_, verdict) = sound_run("--only kill-all --rounds 3 --disk-fault lose-unsynced");
     assert_eq!(verdict["kills"], 3 * 4);
     assert_eq!(verdict["faults"]["kill-all"]["times"], 3);
@@ -116,7 +116,7 @@ fn a_node_that_was_away_for_rounds_comes_back_far_behind() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_bear_old_copies_greedy_clients_and_poor_surroundings() {
+fn nodes_tolerate_old_copies_greedy_clients_and_bad_environments() {
     // This seed has no missing names.
     let kinds = "old-copy,greedy-client,lying-client,log,missing-name,few-files";
     let (_, verdict) = sound_run(&format!("--only {kinds} --rounds 8 --seed 3"));

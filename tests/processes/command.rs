@@ -24,7 +24,7 @@ fn testnet_refuses_impossible_clusters_and_never_overwrites() {
 }
 
 #[test]
-fn a_wrong_folder_is_named() {
+fn a_wrong_directory_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();
     run(twostep(&format!("status --dir {dir}"))).refused("neither a node directory");

@@ -167,7 +167,7 @@ fn the_leader_may_be_killed_as_any_other() {
 }
 
 #[test]
-fn ctrl_c_ends_it_in_order() {
+fn ctrl_c_ends_it_cleanly() {
     let (child, folder) = running();
     thread::sleep(Duration::from_millis(500));
     signal(&child, Signal::INT);
@@ -275,7 +275,7 @@ fn a_tour_of_the_keys_ends_clean() {
 }
 
 #[test]
-fn a_liar_goes_on_lying_in_the_next_epoch() {
+fn a_liar_keeps_lying_in_the_next_epoch() {
     let mut testnet = Testnet::running(4, "--allow-misbehaviour");
     testnet.control([2], r#"{"request":"misbehave","strategy":"double-voter"}"#);
     under_load(&mut testnet, |testnet| {

@@ -113,7 +113,7 @@ fn clients_find_a_node_that_moved_in_a_healthy_cluster() {
 
 /// As after a power cut between the birth and the new keys.
 #[test]
-fn a_node_with_old_keys_derives_the_present_ones() {
+fn a_node_with_old_keys_derives_the_current_ones() {
     let mut testnet = Testnet::running(4, "");
     let path = testnet.node(3).join("identity");
     let old = Identity::load(&path).unwrap();

@@ -63,7 +63,7 @@ fn bench_names_the_driver_that_ran_and_not_the_one_that_was_asked_for() {
 }
 
 #[test]
-fn a_driver_that_nobody_knows_is_refused() {
+fn an_unknown_driver_is_refused() {
     let testnet = Testnet::new(6, "");
     run(testnet.node_command(0, "--driver epoll"))
         .refused("--driver: expected auto, mio or uring, found \"epoll\"");

@@ -31,7 +31,7 @@ fn paste(folder: &Path, printed: &str, start: &str) -> Ended {
 }
 
 #[test]
-fn the_advice_for_a_key_that_others_can_read_works_in_any_folder() {
+fn the_advice_for_a_key_that_others_can_read_works_in_any_directory() {
     let dir = tempfile::tempdir().unwrap();
     let mut testnet = twostep("testnet --dir");
     testnet.arg("ann's $net").current_dir(dir.path());
@@ -78,7 +78,7 @@ fn a_change_gets_its_signatures_as_the_errors_say_and_a_read_only_client_reads()
 }
 
 #[test]
-fn status_knows_too_little_of_nodes_that_have_left_their_folders() {
+fn status_knows_too_little_of_nodes_that_have_left_their_directories() {
     let net = Testnet::running(4, "");
     let stale = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(net.node(3), stale.path().join("node-3")).unwrap();

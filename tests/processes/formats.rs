@@ -203,7 +203,7 @@ fn a_backup_of_the_release_gives_a_new_cluster_its_state() {
 }
 
 #[test]
-fn a_passive_log_of_the_release_goes_on() {
+fn a_passive_log_of_the_release_continues() {
     let stores = unpack("0.1.0-all", "passive");
     let passive = |words| {
         run_in(

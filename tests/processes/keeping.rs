@@ -15,7 +15,7 @@ fn order_bytes(testnet: &Testnet, node: usize) -> u64 {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_node_with_a_wrong_age_is_no_copy_and_refills_once_that_is_corrected() {
+fn a_node_with_a_wrong_age_is_not_a_copy_and_refills_once_that_is_corrected() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
     fill(&testnet);
     let range = format!("--from 1 --until {}", executed(&testnet, 3));

@@ -54,7 +54,7 @@ fn a_node_with_lanes_counts_faults_and_reconnects_like_others() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_with_lanes_go_on_in_the_next_epoch() {
+fn nodes_with_lanes_continue_in_the_next_epoch() {
     let mut testnet = Testnet::running(6, "--lanes 2 --window 32 --checkpoint-every 8");
     under_load(&mut testnet, |testnet| {
         // Each of the two lanes has to dial one of the new nodes.

@@ -117,7 +117,7 @@ fn a_forced_change_loses_the_last_copy_and_status_says_so() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
+fn a_quiet_cluster_repairs_each_kind_of_file_and_then_survives_a_power_cut() {
     let mut testnet = scrubbed_often("--order-bytes 0");
     change(&testnet, "set sessions_per_client_max=100");
     fill(&testnet);
@@ -187,7 +187,7 @@ fn operations_expire_on_a_quiet_cluster() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_node_that_is_no_learner_removes_its_ended_epochs() {
+fn a_node_that_is_not_a_learner_removes_its_ended_epochs() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --learners 3"));
     change(&testnet, "set sessions_per_client_max=100");
     fill(&testnet);

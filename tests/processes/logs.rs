@@ -31,7 +31,7 @@ fn serves_and_ends(mut testnet: Testnet) {
 }
 
 #[test]
-fn a_cluster_goes_on_without_the_reader_of_its_log() {
+fn a_cluster_continues_without_the_reader_of_its_log() {
     let (reader, pipe) = io::pipe().unwrap();
     let testnet = logging_into(&pipe);
     drop(reader);
@@ -50,7 +50,7 @@ fn a_cluster_does_not_wait_for_the_reader_of_its_log() {
 }
 
 #[test]
-fn a_cluster_goes_on_while_the_disk_of_its_log_is_full() {
+fn a_cluster_continues_while_the_disk_of_its_log_is_full() {
     let mut testnet = Testnet::new(6, "");
     for node in 0..6 {
         let full = File::options().write(true).open("/dev/full").unwrap();

@@ -196,7 +196,7 @@ fn a_mirror_without_a_state_answers_no_question() {
 }
 
 #[test]
-fn new_keys_and_new_clusters_leave_the_folder_of_a_node_alone() {
+fn new_keys_and_new_clusters_leave_the_directory_of_a_node_alone() {
     let testnet = Testnet::new(4, "");
     for gone in [testnet.node(0), testnet.client(0)] {
         fs::remove_dir_all(gone).unwrap();

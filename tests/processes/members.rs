@@ -69,7 +69,7 @@ fn a_new_node_takes_the_place_of_a_dead_one() {
 
 #[test]
 #[ignore = "slow"]
-fn a_cluster_learns_to_bear_liars_and_then_two_faults() {
+fn a_cluster_learns_to_tolerate_liars_and_then_two_faults() {
     let mut testnet = Testnet::running(3, "--mode crash");
     under_load(&mut testnet, |testnet| {
         for (settings, new, shown) in [

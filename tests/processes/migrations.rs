@@ -64,7 +64,7 @@ fn the_new_cluster_has_all_state_and_the_keys_of_the_clients() {
 }
 
 #[test]
-fn f_folders_may_be_missing_and_no_snapshot_is_needed() {
+fn f_directories_may_be_missing_and_no_snapshot_is_needed() {
     let old = unpack("687b014", "crash");
     fs::remove_dir_all(old.path().join("node-0")).unwrap();
     let (ended, mut new) = migrate(&old, "");
@@ -99,7 +99,7 @@ fn what_is_damaged_is_left_out_until_too_little_is_left() {
 }
 
 #[test]
-fn it_writes_nothing_into_the_old_folder_and_reads_no_running_node() {
+fn it_writes_nothing_into_the_old_directory_and_reads_no_running_node() {
     let old = unpack("687b014", "crash");
     let from = old.path().display();
     run(twostep(&format!("migrate --from {from} --dir {from}/new"))).refused("lies within it");
@@ -117,7 +117,7 @@ fn a_node_begins_with_no_other_state() {
 }
 
 #[test]
-fn nodes_and_clients_on_old_folders_name_the_command() {
+fn nodes_and_clients_on_old_directories_name_the_command() {
     let old = Testnet::open(unpack("687b014", "fab"), 6);
     let advice = "`twostep migrate --from OLD --dir NEW`";
     run(old.node_command(0, "")).refused(advice);

@@ -60,7 +60,7 @@ fn a_restarted_node_without_a_journal_abstains_reports_it_and_rejoins() {
 }
 
 #[test]
-fn a_signal_ends_a_node_in_order() {
+fn a_signal_ends_a_node_cleanly() {
     let mut testnet = Testnet::new(6, "");
     for (by, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT")] {
         testnet.start(0, "--first-start");

@@ -184,7 +184,7 @@ fn the_oldest_order_goes_and_a_mirror_that_needs_it_takes_a_snapshot() {
 }
 
 #[test]
-fn the_store_refuses_the_folder_of_an_abci_application() {
+fn the_store_refuses_the_directory_of_an_abci_application() {
     let testnet = Testnet::new(4, "");
     let (dir, mirror) = (testnet.dir.path(), testnet.dir.path().join("mirror"));
     fs::create_dir(&mirror).unwrap();

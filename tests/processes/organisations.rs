@@ -131,7 +131,7 @@ fn has_all(text: &str, parts: &[&str]) {
 }
 
 #[test]
-fn a_member_replaces_leaked_keys_alone_and_the_client_goes_on() {
+fn a_member_replaces_leaked_keys_alone_and_the_client_continues() {
     let mut all = Consortium::form();
     let shown = all.run("cluster show --cluster admin-3");
     let shown = shown.ok().stdout.clone() + &shown.stderr;

@@ -5,7 +5,7 @@ use std::fs;
 use crate::support::{PATIENCE, end_of, run, twostep};
 
 #[test]
-fn concurrent_leaders_share_a_log_and_a_lock_and_bear_one_emptied_store() {
+fn concurrent_leaders_share_a_log_and_a_lock_and_tolerate_one_emptied_store() {
     let dir = tempfile::tempdir().unwrap();
     let passive = |arguments: &str| {
         let mut command = twostep(&format!(
@@ -53,7 +53,7 @@ fn concurrent_leaders_share_a_log_and_a_lock_and_bear_one_emptied_store() {
 /// Whoever opens a named pipe waits for ever, as on a hard mount whose server is gone.
 #[test]
 #[ignore = "in .ci/run"]
-fn a_folder_that_hangs_holds_up_no_long_tail() {
+fn a_directory_that_hangs_holds_up_no_long_tail() {
     let dir = tempfile::tempdir().unwrap();
     let passive = |arguments: &str| {
         let mut command = twostep(&format!(

@@ -119,7 +119,7 @@ fn records_keep_their_offsets_through_a_repair_a_mirror_and_a_proof() {
 }
 
 #[test]
-fn appends_go_on_while_admins_turn_compression_on_and_off_and_lower_the_limit() {
+fn appends_continue_while_admins_turn_compression_on_and_off_and_lower_the_limit() {
     let testnet = Testnet::running(4, "--order");
     let pool = connect(&testnet.client(0));
     let usage = || {

@@ -78,7 +78,7 @@ fn a_producer_continues_after_a_salvage_and_clients_keep_their_rights() {
 }
 
 #[test]
-fn votes_count_from_two_survivors_also_if_one_is_no_learner() {
+fn votes_count_from_two_survivors_also_if_one_is_not_a_learner() {
     let mut old = Testnet::running(4, "--learners 3");
     // Without node 2, each decision needs the vote of node 3, which learns nothing.
     old.kill(2);

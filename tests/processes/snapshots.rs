@@ -49,7 +49,7 @@ fn a_node_with_a_journal_learns_what_it_missed() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_go_on_from_their_snapshots_and_replace_those_that_are_damaged() {
+fn nodes_continue_from_their_snapshots_and_replace_those_that_are_damaged() {
     let mut testnet = Testnet::running(6, &format!("{SMALL} --durability sync"));
     load(&testnet);
     let before = testnet.wait_status(0)["learned"].as_u64();

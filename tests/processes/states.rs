@@ -74,7 +74,7 @@ fn both_forms_agree_through_kills_snapshots_and_changes_of_form() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_whose_database_is_damaged_ends_and_makes_it_anew() {
+fn a_node_whose_database_is_damaged_ends_and_rebuilds_it() {
     let mut testnet = Testnet::new(6, SMALL);
     start(&mut testnet, ["", "", DISK, ""]);
     fill(&testnet, "a");

@@ -20,7 +20,7 @@ fn assert_no_suspicion(testnet: &Testnet) {
 }
 
 #[test]
-fn refused_appends_are_throttled_while_commits_and_other_clients_go_on() {
+fn refused_appends_are_throttled_while_commits_and_other_clients_continue() {
     let mut testnet = Testnet::running(4, "--order");
     let (reader, keys) = keygen(&testnet);
     administer(&testnet, 0, &format!("clients add {keys} --read-only")).ok();

@@ -64,7 +64,7 @@ fn a_client_with_other_settings_learns_why_it_is_refused() {
 }
 
 #[test]
-fn flags_that_cannot_be_are_named() {
+fn impossible_flags_are_named() {
     let refused = |more: &str, expected: &str| {
         run(twostep(&format!("testnet --dir /nowhere {more}"))).refused(expected);
     };

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_turn_goes_to_a_wish_then_to_the_leader_and_not_to_who_wasted_it() {
+    fn the_turn_goes_to_a_wish_then_to_the_leader_and_not_to_a_node_that_wasted_it() {
         let (now, me, leader) = (Instant::now(), NodeId(2), Some(NodeId(0)));
         let mut turns = Turns::new(now);
         assert_eq!(turns.next_maker((me, 4), None, now), me);

@@ -111,7 +111,7 @@ fn every_kind_of_call_is_made_and_counters_match_acknowledged_increments() {
 
 /// The load repeats some of the calls under their numbers.
 #[test]
-fn the_load_goes_on_after_calls_with_an_unknown_outcome() {
+fn the_load_continues_after_calls_with_an_unknown_outcome() {
     let (report, calls) = run(
         |config| config.load.setup.tuning.deadline = Duration::from_millis(100),
         |cluster, monitor| {

@@ -98,7 +98,7 @@ fn read(known: &Arc<Configuration>, present: &Configuration, births: &[Birth]) -
 }
 
 #[test]
-fn a_client_follows_three_epochs_and_no_thief_of_all_present_keys() {
+fn a_client_follows_three_epochs_and_no_thief_of_all_current_keys() {
     for model in MODELS {
         let (mut epochs, mut births) = (vec![first(model)], Vec::new());
         for epoch in 0..3 {

@@ -312,7 +312,7 @@ mod tests {
     use crate::disk::memory::MemoryFolder;
 
     #[test]
-    fn other_users_can_read_neither_folders_nor_files() {
+    fn other_users_can_read_neither_directories_nor_files() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("journal");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_on_disk_and_one_in_memory_behave_alike() {
+    fn a_directory_on_disk_and_one_in_memory_behave_alike() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("folder");
         DiskFolder::open(&path).expect_err("there is none yet");

@@ -184,7 +184,7 @@ mod tests {
     use crate::types::{Decree, Digest, NodeId};
 
     #[test]
-    fn from_version_2_on_a_dismissed_node_with_the_keys_of_a_free_place_is_no_client() {
+    fn from_version_2_on_a_dismissed_node_with_the_keys_of_a_free_place_is_not_a_client() {
         let free = Member {
             roles: Roles::default(),
             public: identity(3).public(),

@@ -256,7 +256,7 @@ fn a_source_may_work_off_a_queue_only_on_a_link_that_has_been_slow() {
 }
 
 #[test]
-fn a_learner_that_skips_a_decree_begins_anew() {
+fn a_learner_that_skips_a_decree_starts_over() {
     let mut follower = Follower::current();
     follower.gets_digest(follower.others[0], 2);
     assert_eq!(follower.step(), "wait");
@@ -362,7 +362,7 @@ fn in_mode_crash_followers_and_watches_do_not_rely_on_one_learner() {
 }
 
 #[test]
-fn a_watch_goes_on_with_a_substitute_for_a_silent_learner() {
+fn a_watch_continues_with_a_substitute_for_a_silent_learner() {
     let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
     let (view, now) = ((Arc::new(configuration), NodeId(0)), Time(1));
     let mut watch = AwaitedChange::new(Keys::new(0, b"", false), 0, 0);
@@ -375,7 +375,7 @@ fn a_watch_goes_on_with_a_substitute_for_a_silent_learner() {
 }
 
 #[test]
-fn the_leader_is_no_source_while_another_learner_can_be() {
+fn the_leader_is_not_a_source_while_another_learner_can_be() {
     let mut follower = Follower::current();
     follower.tail.on_answer(follower.source, None, follower.now);
     follower.step();
@@ -508,7 +508,7 @@ fn with_three_sources() -> (Follower, BTreeMap<NodeId, Held>) {
 }
 
 #[test]
-fn a_liar_that_drops_the_question_again_and_again_changes_the_turns_once() {
+fn a_liar_that_drops_the_question_repeatedly_changes_the_turns_once() {
     let (mut follower, _) = with_three_sources();
     for _ in 0..10 {
         follower.tail.on_answer(NodeId(3), None, follower.now);

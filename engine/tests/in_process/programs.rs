@@ -60,7 +60,7 @@ fn call(cluster: &Cluster, operation: &[u8]) -> Option<Vec<u8>> {
 
 /// What "An operation that panics" in docs/state.md says.
 #[test]
-fn a_corrected_program_goes_on_where_an_operation_stopped_all_learners() {
+fn a_corrected_program_continues_where_an_operation_stopped_all_learners() {
     for lanes in [1, 2] {
         let options = NodeOptions {
             lanes,

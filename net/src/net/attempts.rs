@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_skips_an_attempt_in_flight_and_each_present_address_keeps_its_reason() {
+    fn a_round_skips_an_attempt_in_flight_and_each_current_address_keeps_its_reason() {
         let [dead, living] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let mut attempts = Attempts::default();
         attempts.started(LinkId::new(1, 0), dead);

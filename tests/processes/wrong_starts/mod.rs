@@ -179,7 +179,7 @@ fn a_node_that_cannot_use_its_database_names_it_and_keeps_it() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
+fn a_wrong_program_keeps_all_also_in_directories_that_record_nothing() {
     for flags in ["", "--state disk"] {
         at_one_and_at_all(&mut filled(flags), |testnet, node| {
             let (folder, wrong) = (testnet.node(node), "--state memory --state-machine null");
@@ -246,7 +246,7 @@ fn a_wrong_program_with_equal_first_results_binds_nobody() {
 }
 
 #[test]
-fn a_wrong_program_on_an_old_folder_without_snapshots_binds_nobody() {
+fn a_wrong_program_on_an_old_directory_without_snapshots_binds_nobody() {
     let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 16");
     testnet.answer("put first kept");
     start_by_mistake(&mut testnet);
@@ -291,7 +291,7 @@ fn files_of_another_cluster_and_a_lost_birth_end_the_start() {
 }
 
 #[test]
-fn damaged_snapshots_stay_until_the_node_has_a_sound_one() {
+fn damaged_snapshots_stay_until_the_node_has_an_intact_one() {
     let mut testnet = Testnet::running(4, SMALL);
     fill(&testnet);
     (0..4).for_each(|node| testnet.kill(node));

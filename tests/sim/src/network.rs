@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_and_doubling_come_at_their_rates() {
+    fn loss_and_duplication_occur_at_their_rates() {
         let profile = LinkProfile {
             loss_per_mille: 300,
             double_per_mille: 100,

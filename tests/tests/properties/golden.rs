@@ -31,7 +31,7 @@ use twostep_sim::testing::{
 use twostep_sim::topology::{Topology, roles};
 
 #[test]
-fn bytes_stand_as_they_are_pinned() {
+fn bytes_match_the_pinned_ones() {
     check_pins(
         "wire.txt",
         "the protocol, version 2",

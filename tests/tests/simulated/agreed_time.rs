@@ -112,7 +112,7 @@ fn bears_two_slips(model: FaultModel, rules: RuleSet) -> bool {
 }
 
 #[test]
-fn a_repaired_clock_is_no_fault() {
+fn a_repaired_clock_is_not_a_fault() {
     for model in MODELS {
         assert!(bears_two_slips(model, RIGHT), "{model}");
     }
@@ -136,7 +136,7 @@ fn in_mode_crash_a_wrong_clock_does_nothing_while_another_node_is_silent() {
 /// An idle leader has not heard the others for a while, and gets a call just before they are back.
 /// Without the protocol's dates, too, it must not order the call at the time of the last decree.
 #[test]
-fn a_call_after_a_pause_runs_at_the_present_time() {
+fn a_call_after_a_pause_runs_at_the_current_time() {
     for model in MODELS {
         let factory = Nodes(RIGHT);
         let mut world = World::new(scenario(model), 1, &factory, false);

@@ -106,7 +106,7 @@ fn one_bad_signature_does_not_stop_the_order_whichever_tags_are_good() {
 }
 
 #[test]
-fn a_client_that_goes_on_lying_does_not_depose_each_leader() {
+fn a_client_that_keeps_lying_does_not_depose_each_leader() {
     let factory = machines(NodeSet::EMPTY, |setup| {
         spoiling(setup, |node, retry| (!retry).then_some(NodeSet::one(node)))
     });

@@ -182,7 +182,7 @@ fn two_lying_acceptors_that_lead_two_regencies_are_reported() {
 }
 
 #[test]
-fn one_lying_acceptor_that_leads_is_borne() {
+fn one_lying_acceptor_that_leads_is_tolerated() {
     let puppets = Puppets::new(&[1]);
     let scenario = Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS);
     let mut world = World::new(scenario, 1, &puppets, false);

@@ -86,7 +86,7 @@ impl Learners for Shrinking {
 }
 
 #[test]
-fn the_liars_of_an_epoch_are_no_quorum_in_the_next_one() {
+fn the_liars_of_an_epoch_are_not_a_quorum_in_the_next_one() {
     let learners = Shrinking::new();
     let mut reader = Reader::new(1, 0);
     let read = pin!(reader.read(&learners, true));

@@ -13,7 +13,7 @@ const SEEDS: u64 = 2;
 
 #[test]
 #[ignore = "slow"]
-fn every_strategy_alone_is_borne_and_finds_an_occasion() {
+fn every_strategy_alone_is_tolerated_and_gets_to_act() {
     let options = SimOptions {
         topology: Some(Topology::Shared),
         ..SimOptions::default()
@@ -43,7 +43,7 @@ fn every_strategy_alone_is_borne_and_finds_an_occasion() {
 
 #[test]
 #[ignore = "slow"]
-fn mixed_liars_are_borne() {
+fn mixed_liars_are_tolerated() {
     for (model, f, count) in [
         (FaultModel::Fab, 1, 60),
         (FaultModel::Fab, 2, 6),
@@ -65,7 +65,7 @@ fn with_liars(model: FaultModel, f: usize) -> SimOptions {
 /// One correct learner may be the only one that can help the others.
 #[test]
 #[ignore = "slow"]
-fn mixed_liars_are_borne_by_fewer_learners() {
+fn mixed_liars_are_tolerated_by_fewer_learners() {
     for (model, f, count) in [
         (FaultModel::Fab, 1, 30),
         (FaultModel::Lean, 1, 40),

@@ -225,13 +225,13 @@ fn acceptors_that_vote_twice_are_found() {
 }
 
 #[test]
-fn acceptors_that_vote_once_bear_an_equivocating_leader() {
+fn acceptors_that_vote_once_tolerate_an_equivocating_leader() {
     equivocate(1);
 }
 
 #[test]
 #[ignore = "slow"]
-fn acceptors_that_vote_once_bear_an_equivocating_leader_at_length() {
+fn acceptors_that_vote_once_tolerate_an_equivocating_leader_at_length() {
     equivocate(10);
 }
 

@@ -67,7 +67,7 @@ fn an_idle_cluster_closes_the_gap_that_its_leader_left() {
 
 /// Calls restart the timers all the time, and the gap never closes.
 #[test]
-fn a_leader_that_serves_calls_below_a_gap_is_replaced_and_reads_go_on() {
+fn a_leader_that_serves_calls_below_a_gap_is_replaced_and_reads_continue() {
     for model in WITH_LIARS {
         let mut scenario = lan(model, Topology::Shared);
         (scenario.limits.window, scenario.limits.checkpoint_every) = (256, 128);

@@ -110,7 +110,7 @@ fn full_quotas_stop_only_the_appends_of_their_clients() {
 }
 
 #[test]
-fn calls_go_on_after_disks_were_short_and_exhausted() {
+fn calls_continue_after_disks_were_short_and_exhausted() {
     let events = [false, true].map(|exhausts| DayEvent::FullDisks { exhausts });
     let situations = ["all disks short", "all disks exhausted"];
     is_fair(is_loopback, &events, &situations);

@@ -137,7 +137,7 @@ fn a_full_link_serves_many_clients() {
 
 /// Half a second is too short for a leader this far away. Nodes measure what suits their network.
 #[test]
-fn long_ways_depose_no_leader() {
+fn long_routes_depose_no_leader() {
     for (mbit, delay, clients, sessions, per_mille) in [(2, 100, 4, 16, 1000), (20, 150, 50, 1, 0)]
     {
         let mut scenario = scenario(Duration::from_millis(delay), mbit * MBIT, 0);

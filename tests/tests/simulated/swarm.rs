@@ -70,7 +70,7 @@ fn run_changes(model: FaultModel, seeds: Range<u64>) -> SimReport {
 /// A few seeds of draws that no other gating test runs.
 #[test]
 #[ignore = "in .ci/run"]
-fn the_order_goes_on_under_another_leader_and_in_the_next_epoch() {
+fn the_order_continues_under_another_leader_and_in_the_next_epoch() {
     let without_leader = swarm_without_its_leader(FaultModel::Fab, 0, 2);
     assert!(without_leader.seeds_with_regency_change > 0);
     for (model, f, few_learners) in [(FaultModel::Lean, 1, true), (FaultModel::Crash, 2, false)] {

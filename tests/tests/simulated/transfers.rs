@@ -105,7 +105,7 @@ fn without_journals_that_answer_it_waits_for_a_snapshot() {
 }
 
 #[test]
-fn a_learner_beyond_the_logs_installs_a_snapshot_and_goes_on() {
+fn a_learner_beyond_the_logs_installs_a_snapshot_and_continues() {
     assert!(installed(FaultModel::Fab, false, deaf) > 0);
 }
 

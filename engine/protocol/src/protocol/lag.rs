@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_that_ends_by_itself_is_no_finding() {
+    fn a_lag_that_ends_by_itself_is_not_reported() {
         type Course = fn(u64) -> (u64, u64);
         let courses: [(&str, Course); 5] = [
             ("slowly", |time| {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_receives_a_snapshot_is_behind_but_no_finding() {
+    fn a_learner_that_receives_a_snapshot_is_behind_but_not_reported() {
         let mut lag = Lag::new(INTERVAL);
         for number in 1..200 {
             let now = Time(0) + INTERVAL * number;

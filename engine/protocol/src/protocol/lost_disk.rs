@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_2f_other_proposers_refute_is_no_floor() {
+    fn a_vote_that_2f_other_proposers_refute_is_not_a_floor() {
         let acceptors = [(4, 0), (5, 0)];
         let floor = |me, answers: &[(u16, u64)]| floor(1, me, &[&acceptors, answers].concat());
         assert_eq!(floor(1, &[(0, 7), (2, 3), (3, 3)]), Regency(3));

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_f_full_journals_lost_disks_or_diverged_learners_are_no_quorum() {
+    fn more_than_f_full_journals_lost_disks_or_diverged_learners_are_not_a_quorum() {
         let troubles: [fn(&mut Status); 2] = [
             |status| status.journal_stuck = true,
             |status| status.abstaining = true,

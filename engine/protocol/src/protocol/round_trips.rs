@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_do_not_count_and_longer_ways_do_after_a_while() {
+    fn queues_do_not_count_and_longer_routes_do_after_a_while() {
         let mut node = node();
         t0_after(&mut node, 2, [Some(80); 5]);
         assert_eq!(t0_after(&mut node, 16, [Some(150); 5]), 800);

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_told_in_tenths_of_a_large_snapshot() {
+    fn progress_is_reported_in_tenths_of_a_large_snapshot() {
         let told = |all| Vec::from_iter((1..=all).filter_map(|done| per_cent(done, all)));
         assert!(told(99).is_empty());
         assert_eq!(told(137), [10, 20, 30, 40, 50, 60, 70, 80, 90, 100]);

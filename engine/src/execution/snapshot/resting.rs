@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_rests_only_while_it_is_ahead_and_no_other_is_due() {
+    fn an_image_pauses_only_while_it_is_ahead_and_no_other_is_due() {
         let mut counted = OrderedSince::default();
         let image = counted.clone();
         counted.set(3_000_000);

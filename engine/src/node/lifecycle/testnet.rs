@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn all_folders_load_and_belong_to_one_cluster() {
+    fn all_directories_load_and_belong_to_one_cluster() {
         for (mode, f, nodes, learners) in [
             (FaultModel::Fab, 1, 6, 4),
             (FaultModel::Fab, 2, 11, 7),

@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_can_replace_an_old_one_and_lie_in_a_folder_with_a_long_name() {
+    fn a_socket_can_replace_an_old_one_and_lie_in_a_directory_with_a_long_name() {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("d".repeat(120));
         fs::create_dir(&deep).unwrap();

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_troubled_node_may_stop_unless_the_order_stands_or_needs_its_copy() {
+    fn a_troubled_node_may_stop_unless_the_order_is_stalled_or_needs_its_copy() {
         assert_eq!(answer(1, |status, _| abstains(status, 0)), None);
         assert!(
             answer(1, |status, _| status.orders = false)

@@ -344,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deleted_decree_is_no_copy_unless_the_retention_has_passed_it() {
+    fn a_deleted_decree_is_not_a_copy_unless_the_retention_has_passed_it() {
         let least = |floors: [u64; 4], owed_from| {
             let all = floors.map(|floor| Holdings::new(floor..100, &RangeSet::new()));
             let reported = Vec::from_iter((0..).map(NodeId).zip(all));

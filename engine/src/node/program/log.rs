@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_may_name_a_module_without_its_folder() {
+    fn a_filter_may_name_a_module_without_its_directory() {
         let filter = parse_filter("warn,twostep_engine::node::durable=debug").unwrap();
         let shows = |target| filter.would_enable(target, &tracing::Level::DEBUG);
         assert!(shows("twostep_engine::node::lifecycle::durable"));

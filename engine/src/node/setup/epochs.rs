@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_share_a_folder_store_the_same_births_at_once() {
+    fn clients_that_share_a_directory_store_the_same_births_at_once() {
         let (folder, (_, birth)) = (tempfile::tempdir().unwrap(), unsigned_end(FaultModel::Fab));
         let start = std::sync::Barrier::new(4);
         let client = || {

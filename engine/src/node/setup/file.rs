@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_and_a_folder_are_refused() {
+    fn a_missing_file_and_a_directory_are_refused() {
         let error = read(Path::new("/nonexistent/c.toml")).expect_err("there is none");
         assert!(
             error

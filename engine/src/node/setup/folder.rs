@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_process_can_lock_a_folder() {
+    fn only_one_process_can_lock_a_directory() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(LOCK_FILE);
         fs::write(&path, "").unwrap();

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_reads_back_and_one_that_cannot_be_read_is_no_absent_one() {
+    fn a_record_reads_back_and_one_that_cannot_be_read_does_not_count_as_absent() {
         let folder = tempfile::tempdir().unwrap();
         let (load, path) = (
             || MachineRecord::load(folder.path()),

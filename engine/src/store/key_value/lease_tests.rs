@@ -99,7 +99,7 @@ fn the_bytes_are_pinned() {
 }
 
 #[test]
-fn keys_live_as_long_as_their_lease_unless_they_are_set_anew() {
+fn keys_live_as_long_as_their_lease_unless_they_are_set_again() {
     let mut store = Store::default();
     let (lease, other) = (store.grant(None).unwrap(), store.grant(None).unwrap());
     for (lease, key) in [(lease, b"a"), (lease, b"b"), (lease, b"c"), (other, b"c")] {

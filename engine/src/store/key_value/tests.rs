@@ -126,7 +126,7 @@ fn increments_count_in_readable_numbers() {
 }
 
 #[test]
-fn compare_and_swap_returns_the_present_value() {
+fn compare_and_swap_returns_the_current_value() {
     let mut store = KeyValue::new();
     let swap = |expected, value| Operation::CompareAndSwap {
         key: b"k",

@@ -123,12 +123,12 @@ fn check(mode: FaultModel) {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_of_mode_fab_bears_changed_files() {
+fn a_node_of_mode_fab_tolerates_changed_files() {
     check(FaultModel::Fab);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_node_of_mode_crash_bears_changed_files() {
+fn a_node_of_mode_crash_tolerates_changed_files() {
     check(FaultModel::Crash);
 }

@@ -38,7 +38,7 @@ fn durable(folder: &dyn Folder, name: &str, bytes: &[u8]) -> Box<dyn File> {
 }
 
 #[test]
-fn a_replacement_needs_the_sync_of_its_file_and_of_its_folder() {
+fn a_replacement_needs_the_sync_of_its_file_and_of_its_directory() {
     let replace = |syncs_file: bool, syncs_folder: bool| {
         let left = outcomes(DiskFate::Torn, |folder| {
             durable(folder, "a", b"old");
@@ -94,7 +94,7 @@ fn a_cut_is_undone_whole_and_only_a_broken_disk_loses_synced_bytes() {
 }
 
 #[test]
-fn a_second_name_outlives_the_first_and_a_new_folder_needs_its_parent_synced() {
+fn a_second_name_outlives_the_first_and_a_new_directory_needs_its_parent_synced() {
     let (disk, folder) = disk(0);
     durable(&*folder, "a", b"body")
         .preallocate(1 << 36)

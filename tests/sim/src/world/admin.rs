@@ -377,7 +377,7 @@ mod tests {
 
     /// Otherwise they let the first change take effect, and leave before the second one waits for them.
     #[test]
-    fn new_nodes_wait_for_a_second_change_that_is_on_its_way() {
+    fn new_nodes_wait_for_a_second_change_that_is_in_flight() {
         let mut scenario = Scenario::unit(FaultModel::Crash, 1, Topology::Shared, UNIT_NS);
         scenario.spares = 1;
         let mut world = World::new(scenario, 1, &Honest, false);

@@ -179,7 +179,7 @@ fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
 }
 
 #[test]
-fn a_decree_may_bear_a_time_that_a_clock_showed_before_it_was_set_back() {
+fn a_decree_may_carry_a_time_that_a_clock_showed_before_it_was_set_back() {
     const DAY_NS: i64 = 86_400_000_000_000;
     let mut world = World::new(scenario(UNIT_NS), 1, &Honest, false);
     world.set_clock(NODE, DAY_NS);

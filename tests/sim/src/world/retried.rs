@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unread_copy_of_an_early_bundle_is_no_work() {
+    fn an_unread_copy_of_an_early_bundle_is_not_work() {
         let mut retried = RetriedRequests::default();
         let mut is_timely = |bundle: &[u8], (is_early, is_over_share)| {
             retried.is_early = is_early;

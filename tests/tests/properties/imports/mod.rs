@@ -228,14 +228,14 @@ fn between_folders(files: &Uses) -> Uses {
 }
 
 #[test]
-fn no_folders_need_each_other() {
+fn no_directories_need_each_other() {
     let of_crate = |of| circles(&between_folders(&uses(of)));
     let found: Vec<String> = crates().iter().flat_map(of_crate).collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
-fn a_circle_of_folders_is_found_where_files_have_none() {
+fn a_circle_of_directories_is_found_where_files_have_none() {
     let sources = [
         ("lib.rs", "mod a; mod b;"),
         ("a/mod.rs", "mod low; mod high;"),

@@ -75,7 +75,7 @@ fn parity(salt: u64) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_stand_as_they_are_pinned() {
+fn bytes_match_the_pinned_ones() {
     check_pins(
         "journal.txt",
         "a journal, format 4",

@@ -132,7 +132,7 @@ fn durable_records_survive_every_power_cut() {
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_journal_goes_on_once_there_is_room() {
+fn a_full_disk_is_reported_and_the_journal_continues_once_there_is_room() {
     let mut journal = recording();
     journal.store(&records());
     journal.wait(records().len());

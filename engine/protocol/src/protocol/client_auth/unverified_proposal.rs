@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_stands_twice_is_checked_once() {
+    fn a_bundle_that_appears_twice_is_checked_once() {
         let twice = bundle(1, 1);
         let mut proposal = proposal(&[twice.clone(), twice.clone()], &[1]);
         assert_eq!(proposal.unverified().count(), 1);

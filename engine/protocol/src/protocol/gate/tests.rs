@@ -183,7 +183,7 @@ fn the_gate_shuts_only_if_the_nodes_with_space_are_too_few() {
 }
 
 #[test]
-fn a_compressed_batch_is_no_request_of_administration() {
+fn a_compressed_batch_is_not_an_admin_request() {
     let configuration = six(Admission::Mac);
     let has_operations_with = |seqs: [u64; 2]| {
         let mut writer = BundleWriter::new(id());
@@ -310,7 +310,7 @@ fn without_headroom_only_what_fits_is_ordered_and_one_bundle_at_a_time() {
 }
 
 #[test]
-fn control_requests_above_their_rate_wait_and_then_go_on() {
+fn control_requests_above_their_rate_wait_and_then_continue() {
     let mut leader = Node::new(LEADER);
     leader.executes(Some(id()), wasting(Waste::Control, 2 * MIB));
     let open = leader.submits(RequestKind::Open, false);

@@ -358,7 +358,7 @@ mod tests {
 
     /// All clocks were set back by an hour.
     #[test]
-    fn a_kept_time_goes_on_at_half_speed_but_not_with_a_jump_of_the_timers() {
+    fn a_kept_time_advances_at_half_speed_but_not_with_a_jump_of_the_timers() {
         let hour = SECOND * 3600;
         let mut judge = Judge::of(four_lean());
         judge.set(NOON);

@@ -87,7 +87,7 @@ fn a_proposal_for_a_regency_far_away_does_not_displace_that_of_the_next_one() {
 
 /// In mode `lean` a plan replaces all earlier votes, but the learners remember them.
 #[test]
-fn a_vote_that_the_plan_dropped_is_no_sign_of_an_old_journal() {
+fn a_vote_that_the_plan_dropped_is_not_a_sign_of_an_old_journal() {
     let cluster = Arc::new(four_lean());
     let mut node = start(&cluster, 1);
     propose(&mut node, Regency(0));

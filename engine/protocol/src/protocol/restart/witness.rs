@@ -228,7 +228,7 @@ mod tests {
 
     /// It may be an old copy of a node that has voted in the next epoch.
     #[test]
-    fn a_restarted_node_that_is_no_acceptor_asks_in_a_later_epoch() {
+    fn a_restarted_node_that_is_not_an_acceptor_asks_in_a_later_epoch() {
         let mut members = six(Admission::Mac).members().to_vec();
         members[3].roles.learner = false;
         members.push(Member {

@@ -214,7 +214,7 @@ fn the_retries_of_many_small_calls_do_not_pile_up() {
 }
 
 #[test]
-fn a_call_is_not_retried_while_its_large_reply_is_on_its_way() {
+fn a_call_is_not_retried_while_its_large_reply_is_in_flight() {
     let mut scene = Scene::new(FAST);
     let retries = [1, 2].map(|calls| {
         let seq = scene.call(10);

@@ -68,7 +68,7 @@ fn a_decided_value_needs_f_plus_one_equal_replies() {
 }
 
 #[test]
-fn in_mode_fab_acceptors_that_are_no_learners_add_votes_and_no_replies() {
+fn in_mode_fab_acceptors_that_are_not_learners_add_votes_and_no_replies() {
     let (mut client, seq) = TestClient::with_sent_call();
     for from in [4, 5] {
         vote(&mut client, from, seq, 0, 1, b"lie");

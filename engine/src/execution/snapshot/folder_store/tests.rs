@@ -434,7 +434,7 @@ fn held(manager: &mut SnapshotManager) -> Option<Vec<bool>> {
 }
 
 #[test]
-fn a_transfer_continues_after_a_restart_with_the_sound_chunks_on_the_disk() {
+fn a_transfer_continues_after_a_restart_with_the_intact_chunks_on_the_disk() {
     let configuration = configuration();
     let (folder, state) = with_a_snapshot(&configuration);
     let mut giver = manager(&folder, &configuration);

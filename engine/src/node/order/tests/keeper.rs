@@ -22,7 +22,7 @@ fn set_aside(learner: &Learner) -> Vec<String> {
 }
 
 #[test]
-fn a_part_that_a_killed_node_has_only_begun_is_no_damage() {
+fn a_part_that_a_killed_node_has_only_begun_is_not_damage() {
     let scene = Scene::new(5, SMALL);
     scene.store(0, 1..4);
     let begun = scene.store(0, 4..4);

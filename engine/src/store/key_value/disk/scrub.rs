@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn free_blocks_that_an_earlier_run_overwrote_are_no_damage() {
+    fn free_blocks_that_an_earlier_run_overwrote_are_not_damage() {
         assert!(scrub_after(|_| {}).unwrap());
     }
 

@@ -159,7 +159,7 @@ proptest! {
 
 #[test]
 #[ignore = "slow"]
-fn both_stores_have_the_same_large_image_while_execution_goes_on() {
+fn both_stores_have_the_same_large_image_while_execution_continues() {
     let folder = MemoryFolder::new();
     let (mut memory, mut disk) = (KeyValue::new(), DiskKeyValue::create(&*folder, 0).unwrap());
     fill(&mut memory, 8000);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_other_operations_are_no_counters() {
+    fn keys_with_other_operations_are_not_counters() {
         let put = Step::new(1, Some(2), Op::Put(Stored::Number(1)), Some(Reply::Done));
         assert_eq!(count(&[add(3, 4, 2), put]), None);
         assert_eq!(count(&[get(3, 4, 2)]), None);

@@ -159,7 +159,7 @@ fn an_answer_without_a_place_is_true() {
 }
 
 #[test]
-fn a_partial_answer_promises_its_receipts_and_is_no_refusal() {
+fn a_partial_answer_promises_its_receipts_and_is_not_a_refusal() {
     let mut lines = call(0, "abcd").at(1).got(Answer::Partial);
     lines.packing = Packing::Split;
     lines.receipts[0].count = 2;

@@ -105,7 +105,7 @@ fn an_open_is_done_when_its_session_is_open() {
 }
 
 #[test]
-fn the_oldest_request_is_overdue_first_and_then_all_wait_anew() {
+fn the_oldest_request_is_overdue_first_and_then_all_wait_again() {
     let mut waiting = waiting();
     waiting.add(&calls(ALICE, 1..2), 10);
     waiting.add(&calls(BOB, 1..2), 50);

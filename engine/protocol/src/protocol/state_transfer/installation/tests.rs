@@ -175,7 +175,7 @@ fn an_external_state_waits_for_pulls_however_many_snapshots_are_offered() {
 
 /// The disk may just be full.
 #[test]
-fn a_failed_installation_gives_the_state_up_and_is_no_divergence() {
+fn a_failed_installation_gives_the_state_up_and_is_not_a_divergence() {
     let (mut node, decree) = (learner(false), snapshot(1).decree);
     for learner in [1, 2] {
         node.receive(learner, offer(1));

@@ -61,7 +61,7 @@ fn a_needed_learner_keeps_its_state_while_it_executes() {
 
 /// It gave its state up without waiting for its journal, so a restart could lose that state.
 #[test]
-fn a_learner_that_executes_the_end_too_late_still_goes_on_without_its_state() {
+fn a_learner_that_executes_the_end_too_late_still_continues_without_its_state() {
     let mut learner = LateLearner::new();
     learner.hear_of_the_end(&[0, 1]);
     learner.learn_all();
