@@ -60,9 +60,9 @@
 //!
 //! ```sh
 //! cargo build
-//! twostep testnet --f 1 --dir net --clients 1
-//! for k in 0 1 2 3; do target/debug/counter --config net/node-$k/config.toml --ops 127.0.0.1:910$k & done
-//! target/debug/counter add net/client-0 5                           # 5
+//! twostep testnet --f 1 --dir demo --clients 1
+//! for k in 0 1 2 3; do target/debug/counter --config demo/node-$k/config.toml --ops 127.0.0.1:910$k & done
+//! target/debug/counter add demo/client-0 5                          # 5
 //! curl -s http://127.0.0.1:9100/metrics | grep twostep_executed     # also /readyz, and a live page at /
 //! kill $(jobs -p); wait
 //! ```

@@ -65,7 +65,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// use twostep_engine::store::key_value::KeyValue;
 /// use twostep_engine::{ClientFolder, Mirror};
 ///
-/// let client = ClientFolder::load("net/client-0".as_ref())?;
+/// let client = ClientFolder::load("demo/client-0".as_ref())?;
 /// let mirror = Mirror::open(client, "mirror".as_ref(), |_| Ok(KeyValue::new()))?;
 /// let handle = mirror.handle();
 /// std::thread::spawn(move || mirror.run());

@@ -30,7 +30,7 @@
 //! use twostep_engine::store::key_value::KeyValue;
 //! use twostep_engine::node::{Node, NodeConfig};
 //!
-//! let config = NodeConfig::load("net/node-0/config.toml".as_ref(), &[])?;
+//! let config = NodeConfig::load("demo/node-0/config.toml".as_ref(), &[])?;
 //! let node = Node::builder(config).first_start(true).build(KeyValue::new())?;
 //! let stopper = node.stopper(); // ends the node from any thread
 //! node.run()?;

@@ -136,7 +136,7 @@ impl World<'_> {
         let delay_ns = self.network.healed_delay_max_ns() + scenario.turn_ns;
         let work_ns = 2 * scenario.syncs.delay_max_ns + scenario.execution_max_ns;
         // A client whose clock is ahead of all nodes needs two round trips to date a call, with or
-        // without the link (`docs/limits.md`).
+        // without the link (`docs/guarantees.md`).
         let dating = if self.clocks.set_back { 4 } else { 0 };
         (Duration::from_nanos(delay_ns) + scenario.sending(1)) * (DELAYS + dating)
             + Duration::from_nanos(work_ns)
