@@ -240,12 +240,12 @@ fn many_identities_sign_and_each_call_is_executed_once() {
     let testnet = crate::support::Testnet::new(4, "--clients 2");
     testnet
         .bench("--identities 3")
-        .refused("--identities 3 needs as many folders");
+        .refused("--identities 3 needs as many client directories");
 }
 
 #[test]
 #[ignore = "slow"]
-fn one_identity_has_hundreds_of_processes_and_one_too_many_is_told_so() {
+fn one_identity_has_hundreds_of_processes_and_one_too_many_gets_an_error() {
     use twostep_engine::client::Client;
     use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
 

@@ -167,7 +167,7 @@ fn the_leader_may_be_killed_as_any_other() {
 }
 
 #[test]
-fn ctrl_c_ends_it_in_order() {
+fn ctrl_c_ends_it_cleanly() {
     let (child, folder) = running();
     thread::sleep(Duration::from_millis(500));
     signal(&child, Signal::INT);
@@ -275,7 +275,7 @@ fn a_tour_of_the_keys_ends_clean() {
 }
 
 #[test]
-fn a_liar_goes_on_lying_in_the_next_epoch() {
+fn a_liar_keeps_lying_in_the_next_epoch() {
     let mut testnet = Testnet::running(4, "--allow-misbehaviour");
     testnet.control([2], r#"{"request":"misbehave","strategy":"double-voter"}"#);
     under_load(&mut testnet, |testnet| {
@@ -312,7 +312,7 @@ const REFUSED: &str = r#"
 --misbehave liar => there is no strategy `liar`; there are
 --misbehave silent@9 => --misbehave: there is no node 9, only 0 to 3
 --misbehave-at 2s => --misbehave <STRATEGY[@NODE]>
---mode crash --misbehave silent => --misbehave: mode crash bears nodes that stop, not nodes that lie
+--mode crash --misbehave silent => --misbehave: mode crash tolerates nodes that stop, not nodes that lie
 --rate fast => expected calls per second such as 20000, a share of the peak such as 10% (1% to 200%), half or closed, found "fast"
 --f 0 => --f 0: expected 1 to 8
 --t0-ms x => --t0-ms: expected a whole number, found "x"

@@ -113,7 +113,7 @@ fn clients_find_a_node_that_moved_in_a_healthy_cluster() {
 
 /// As after a power cut between the birth and the new keys.
 #[test]
-fn a_node_with_old_keys_derives_the_present_ones() {
+fn a_node_with_old_keys_derives_the_current_ones() {
     let mut testnet = Testnet::running(4, "");
     let path = testnet.node(3).join("identity");
     let old = Identity::load(&path).unwrap();
@@ -143,7 +143,7 @@ fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
 
     // A node of the first epoch says how it gets its births again.
     lose_epoch(&mut testnet, 2);
-    run(testnet.node_command(2, "")).refused("twostep join FOLDER --from ADDRESS");
+    run(testnet.node_command(2, "")).refused("twostep join DIR --from ADDRESS");
     let (folder, port) = (testnet.node(2), testnet.base_port);
     let mut join = twostep(&format!(
         "join {} --from 127.0.0.1:{port}",

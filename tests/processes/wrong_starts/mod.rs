@@ -179,7 +179,7 @@ fn a_node_that_cannot_use_its_database_names_it_and_keeps_it() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
+fn a_wrong_program_keeps_all_also_in_directories_that_record_nothing() {
     for flags in ["", "--state disk"] {
         at_one_and_at_all(&mut filled(flags), |testnet, node| {
             let (folder, wrong) = (testnet.node(node), "--state memory --state-machine null");
@@ -187,7 +187,7 @@ fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
             start().refused("state-machine.toml: the cluster runs the key-value store");
             fs::remove_file(folder.join(RECORD)).unwrap();
             let by_cluster = "the cluster runs the key-value store";
-            let by_snapshot = ".chunks: this snapshot is sound, but this program cannot read it";
+            let by_snapshot = ".chunks: this snapshot is intact, but this program cannot read it";
             if testnet.status(0).is_none() {
                 start().refused(by_snapshot);
             } else {
@@ -246,7 +246,7 @@ fn a_wrong_program_with_equal_first_results_binds_nobody() {
 }
 
 #[test]
-fn a_wrong_program_on_an_old_folder_without_snapshots_binds_nobody() {
+fn a_wrong_program_on_an_old_directory_without_snapshots_binds_nobody() {
     let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 16");
     testnet.answer("put first kept");
     start_by_mistake(&mut testnet);
@@ -268,7 +268,10 @@ fn files_of_another_cluster_and_a_lost_birth_end_the_start() {
     let (own, aside) = (testnet.node(3), testnet.dir.path().join("aside"));
     for (part, words) in [
         ("order", "the order of another cluster"),
-        ("epoch-1/snapshots", "of another cluster, epoch or release"),
+        (
+            "epoch-1/snapshots",
+            "belongs to another cluster, epoch or release",
+        ),
     ] {
         fs::rename(own.join(part), &aside).unwrap();
         fs::rename(other.node(3).join(part), own.join(part)).unwrap();
@@ -288,7 +291,7 @@ fn files_of_another_cluster_and_a_lost_birth_end_the_start() {
 }
 
 #[test]
-fn damaged_snapshots_stay_until_the_node_has_a_sound_one() {
+fn damaged_snapshots_stay_until_the_node_has_an_intact_one() {
     let mut testnet = Testnet::running(4, SMALL);
     fill(&testnet);
     (0..4).for_each(|node| testnet.kill(node));

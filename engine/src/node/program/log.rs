@@ -80,7 +80,8 @@ pub fn parse_filter(filter: &str) -> Result<Targets> {
     {
         let _ = writeln!(
             io::stderr(),
-            "WARNING: log_filter: `{word}` is none of off, error, warn, info, debug and trace, so it names a module. All others log from warn up"
+            "WARNING: log_filter: `{word}` is not one of off, error, warn, info, debug and trace, \
+             so it names a module. All others log from warn up"
         );
         targets = targets.with_default(tracing::Level::WARN);
     }
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_may_name_a_module_without_its_folder() {
+    fn a_filter_may_name_a_module_without_its_directory() {
         let filter = parse_filter("warn,twostep_engine::node::durable=debug").unwrap();
         let shows = |target| filter.would_enable(target, &tracing::Level::DEBUG);
         assert!(shows("twostep_engine::node::lifecycle::durable"));
