@@ -178,7 +178,12 @@ class Retention(Case):
         self.expect("false-out-of-range", *self.BATCHES, OutOfRange("reader", 11, 2), ends(3, 3, 20))
 
     def test_a_retained_offset_is_in_range(self) -> None:
-        self.expect("false-out-of-range", *self.BATCHES, ends(1, 3, 11), OutOfRange("reader", 11, 1))
+        self.expect("false-out-of-range", *self.BATCHES, ends(1, 3, 10), OutOfRange("reader", 11, 1))
+
+    def test_an_expired_offset_is_not_the_oldest_afterwards(self) -> None:
+        events = *self.BATCHES, OutOfRange("reader", 11, 1), ends(2, 3, 12)
+        self.expect("", *events, ends(1, 3, 10.95))
+        self.expect("stale-oldest", *events, ends(1, 3, 11.05))
 
     def test_expiry_excuses_no_silent_gap(self) -> None:
         self.expect("gap", *self.BATCHES, ends(2, 3, 11), *reader("a/0"), *reads("a/2", 2, at=12))

@@ -11,8 +11,20 @@ def violations(log: Log) -> Violations:
     for error in log.history.of(OutOfRange):
         if not log.may_be_out_of_range(error.offset, error.at):
             yield "false-out-of-range", f"{error}; the oldest offset reached {log.oldest}, the gap is {log.gap}"
+        yield from stays_expired(log, error)
     for ends in log.history.of(SawEnds):
         yield from true_ends(log, ends)
+
+
+def stays_expired(log: Log, error: OutOfRange) -> Violations:
+    """Otherwise a reader that returns to the oldest offset gets the same error again."""
+    if log.is_lost(error.offset, error.at):
+        return
+    restore = log.history.restore
+    for ends in log.history.of(SawEnds):
+        is_restored = restore is not None and error.at < restore.at < ends.at
+        if ends.began > error.at and ends.oldest <= error.offset and not is_restored:
+            yield "stale-oldest", f"{ends} after {error}"
 
 
 def true_ends(log: Log, ends: SawEnds) -> Violations:
