@@ -83,7 +83,7 @@ tunables! {
     order_bytes: u64 = 256 << 20, "BYTES", "How much of the order this node retains on disk, if it is a learner with a journal. 0 means no limit. Prefer `twostep cluster set retention=…`; this option can only extend that retention";
     order_age_s: u64 = 0, "SECONDS", "How long this node retains the order on disk, up to the size `order_bytes`. 0 means no limit. If both options are 0, the node retains everything";
     snapshot_bytes: usize = 1 << 30, "BYTES", "Memory for snapshots on a learner without a journal. The learner neither signs nor serves a larger snapshot. Set it above the size of your state";
-    pool_bytes: usize = 512 << 20, "BYTES", "Size of the buffer pool. It must be at least the cluster's `window` times `body_bytes_max`, so raise it with those limits. A lower `memory_bytes` takes precedence";
+    pool_bytes: usize = 520 << 20, "BYTES", "Size of the buffer pool. It must be at least the cluster's `window` times `body_bytes_max`, so raise it with those limits. A lower `memory_bytes` takes precedence";
     state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "The replicated state machine: `key-value` for the built-in store, `abci` for an application in another process, or `null` for none. Use `null` if the cluster only orders operations for your own consumers. A cluster created with `--order` always uses `null`";
     abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Address of the ABCI application, if `state_machine` is `abci`: tcp://HOST:PORT or unix:///PATH";
     abci_snapshots: bool = true, "BOOL", "Include the ABCI application's snapshots in the node's snapshots. Turn it off on all nodes if the application's snapshots are not byte-identical across nodes";
