@@ -153,7 +153,7 @@ fn a_client_of_events_has_an_id_at_once_and_is_never_told_to_give_up() {
 
 #[test]
 #[ignore = "in .ci/run"]
-fn a_stream_goes_on_whichever_learner_is_silent() {
+fn a_stream_continues_whichever_learner_is_silent() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (_, port) = gateway(&mut testnet);
     let mut stream = lines(port, "", "");

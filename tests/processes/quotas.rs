@@ -198,6 +198,28 @@ fn a_producer_that_runs_into_its_quota_knows_its_prefix() {
 }
 
 #[test]
+fn an_admin_is_warned_of_rights_that_a_quota_would_grant_and_of_a_retention_that_never_frees_it() {
+    let testnet = Testnet::running(4, "--order");
+    let keys = keys_of(&testnet.client(0));
+    administer(
+        &testnet,
+        0,
+        &format!("clients add {keys} --read-only --no-order"),
+    )
+    .ok();
+    let warnings = || {
+        set_quota(&testnet, &keys, "1MiB")
+            .ok()
+            .stderr
+            .matches("To keep that")
+            .count()
+    };
+    assert_eq!([warnings(), warnings()], [2, 0]);
+    let forever = administer(&testnet, 0, "set retention=forever");
+    assert!(forever.ok().stderr.contains("a full quota may never free"));
+}
+
+#[test]
 fn several_admins_sign_a_new_client_with_its_quota() {
     let testnet = Testnet::running(4, "--admins 2 --admins-needed 2");
     let (folder, keys) = keygen(&testnet);

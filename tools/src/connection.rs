@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use twostep_engine::__private::{MachineKind, ask_machine, revocation};
+use twostep_engine::__private::{MachineKind, ask_machine, revocation, told_hindrance};
 use twostep_engine::Freshness;
 use twostep_engine::client::{Client, ClientOptions, Session, SessionPool};
 use twostep_engine::configuration::Configuration;
@@ -15,7 +15,7 @@ use twostep_engine::store::recipes::Store;
 use twostep_net::DriverChoice;
 
 use crate::arguments::duration;
-use crate::exit::after_revocation;
+use crate::exit::{Status, after_revocation};
 
 /// How long a command waits for the learners to say what they run.
 const MACHINE_WITHIN: Duration = Duration::from_secs(2);
@@ -119,6 +119,15 @@ impl Connection {
             let done = work(&store, &folder).await;
             if let Err(error) = folder.follow(&store.0.client().cluster().births) {
                 print_notice!("twostep: cannot save the current nodes: {error}");
+            }
+            let status = done.as_ref().err().and_then(Status::of);
+            if let Some(Status::Busy | Status::Unknown) = status
+                && let Some(hindrance) = told_hindrance(store.0.client())
+            {
+                print_notice!(
+                    "twostep: the cluster cannot append: {}",
+                    hindrance.in_words()
+                );
             }
             done.map_err(|error| match revocation(store.0.client()) {
                 Some(revocation) => after_revocation(&error, revocation),

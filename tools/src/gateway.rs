@@ -284,7 +284,7 @@ async fn follow_nodes(folder: &mut ClientFolder, sessions: &SessionPool, interru
         if let Err(error) = folder.follow(&sessions.client().cluster().births)
             && !std::mem::replace(&mut has_warned, true)
         {
-            warn!("cannot note the present nodes: {error}");
+            warn!("cannot save the current nodes: {error}");
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn records(body: &[u8]) -> Result<Vec<Record>, Problem> {
         let before = body[..why.valid_up_to()]
             .iter()
             .filter(|byte| **byte == b'\n');
-        malformed(1 + before.count(), "this is no UTF-8")
+        malformed(1 + before.count(), "the line is not UTF-8")
     })?;
     if is_document(text) {
         return records_of_document(text).map_err(|why| {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_body_that_is_no_line_is_a_document() {
+    fn only_a_body_that_is_not_a_line_is_a_document() {
         for body in [
             "{\n \"id\": 1,\n \"operations\": [{\"operation_base64\": \"dGVh\"}]\n}\n",
             r#"{"operations":[{"operation_base64":""}],"operation_base64":"dGVh"}"#,
@@ -127,13 +127,13 @@ mod tests {
     #[test]
     fn a_malformed_line_is_named_by_its_number() {
         for (line, words) in [
-            (&b"tea"[..], "no object"),
-            (b"[\"dGVh\"]", "no object"),
+            (&b"tea"[..], "not a JSON object"),
+            (b"[\"dGVh\"]", "not a JSON object"),
             (
                 b"{\"operation\":\"dGVh\"}",
                 "missing field `operation_base64`",
             ),
-            (b"{\"operation_base64\":\"d!\"}", "no Base64"),
+            (b"{\"operation_base64\":\"d!\"}", "not Base64"),
             (
                 br#"{"operation_base64":"","key_base64":"!"}"#,
                 "`key_base64` is no",
@@ -147,7 +147,7 @@ mod tests {
                 "missing field `value_base64`",
             ),
             (b"{\"operation_base64\":\"dGVh\"}{}", "trailing characters"),
-            (b"{\"operation_base64\":\"\xff\"}", "no UTF-8"),
+            (b"{\"operation_base64\":\"\xff\"}", "not UTF-8"),
         ] {
             let body = [b"{\"operation_base64\":\"dGVh\"}\n\n", line].concat();
             let Problem(_, why) = operations(&body).unwrap_err();

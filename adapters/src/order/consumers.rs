@@ -126,7 +126,7 @@ async fn commit(
     check_no_parameters(&request.uri)?;
     let expected = |why: String| {
         Problem::bad(format!(
-            r#"expected {{"cursor": …}}, and perhaps a "digest" or "rewind": {why:.200}"#
+            r#"expected {{"cursor": …}}, and optionally a "digest" or "rewind": {why:.200}"#
         ))
     };
     let body = read(body, BODY_BYTES_MAX).await?;

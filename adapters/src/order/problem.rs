@@ -39,7 +39,7 @@ impl Problem {
 
     pub fn cut_off() -> Problem {
         Problem::unavailable(
-            "too few nodes answer this gateway; see `twostep status --dir NODE-FOLDER`, or use another gateway",
+            "too few nodes answer this gateway; see `twostep status --dir NODE-DIR`, or use another gateway",
         )
     }
 
@@ -48,7 +48,7 @@ impl Problem {
     }
 
     pub fn withdrawn() -> Problem {
-        let why = "this token was withdrawn; connect again with a present one";
+        let why = "this token was withdrawn; connect again with a current one";
         Problem(StatusCode::UNAUTHORIZED, why.to_owned())
     }
 

@@ -143,7 +143,7 @@ fn a_missing_right_fails_for_good_and_a_full_quota_invites_a_retry() {
     let mut testnet = Testnet::running(4, ORDER);
     let (folder, keys) = keygen(&testnet);
     let grant = |testnet: &Testnet, flags| {
-        drop(administer(testnet, 0, &format!("clients add {keys} {flags}")).ok())
+        administer(testnet, 0, &format!("clients add {keys} {flags}")).ok();
     };
     grant(&testnet, "--read-only");
     let mut wire = Gateway::of(&mut testnet, &folder, "").connect();

@@ -34,6 +34,9 @@ pub enum ClientsCommand {
         json: bool,
     },
     /// Add a client, or change its permissions or its quota
+    ///
+    /// Each call sets all permissions again. So repeat --read-only and --no-order for a client that
+    /// must keep them
     Add {
         /// The client's public keys, as printed by `twostep keygen`
         keys: PublicIdentity,
@@ -111,6 +114,7 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
             };
             if let Some(quota) = *quota {
                 edits::check_cluster(connection, "--quota")?;
+                warn_of_new_rights(connection, &entry, !no_order)?;
                 let all = quota::edits(&entry, !no_order, quota);
                 return edits::propose(connection, edits::changes(connection)?, all, how);
             }
@@ -168,6 +172,30 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     }
     how.ask_at_terminal()?;
     propose(connection, change, how)
+}
+
+/// An admin who only sets a quota may not expect the client to gain a permission.
+fn warn_of_new_rights(
+    connection: &Connection,
+    wanted: &ClientEntry,
+    reads_order: bool,
+) -> Result<()> {
+    let id = wanted.public.client_id();
+    let before = ClientId(u128::from_be_bytes(id.0).saturating_sub(1).to_be_bytes());
+    connection.with_session(async |admin, session| {
+        let (_, listed) = page(session, before).await?;
+        let present = listed.iter().find(|it| it.public == wanted.public);
+        if !wanted.read_only && present.is_some_and(|it| it.read_only) {
+            print_notice!("  WARNING: this client is read-only now. To keep that, add --read-only");
+        }
+        let now = admin.configuration();
+        if reads_order && withheld(session, &now, before).await?.contains(&id) {
+            print_notice!(
+                "  WARNING: this client may not read the order now. To keep that, add --no-order"
+            );
+        }
+        Ok(())
+    })
 }
 
 /// Scripts read the lines of the list, so the figures of clients without a quota are a notice.

@@ -362,7 +362,7 @@ fn explain_node(
         );
     };
     if *address != old_address {
-        print_notice!("  node {node}{owner}  moves to {address}");
+        print_notice!("  node {node}{owner}  moves to {address}; restart the node there");
     }
     if before.roles != then.roles {
         print_notice!("  node {node}{owner}  {address}  becomes {roles}");

@@ -26,6 +26,7 @@ use super::retention_file::SignedRetention;
 use super::settings::{Setting, wall_clock};
 use super::shared_size::warn_of_shared_size;
 use super::survey::Survey;
+use super::usage::all_usage;
 use crate::backup::make_snapshot;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
@@ -194,6 +195,14 @@ fn explain(connection: &Connection, now: RetentionState, next: RetentionSetting)
             "  the operations from before protocol version 4, up to decree {}, count too. THIS DELETES those of them that are beyond the new retention, and this command cannot tell how many",
             first_marked - 1
         );
+    }
+    if next.retention.age().is_none() && Rule::Quotas.holds_in(version) {
+        let usage = connection.with_session(async |_, session| all_usage(session).await)?;
+        if usage.values().any(|it| it.quota_bytes.is_some()) {
+            print_notice!(
+                "  WARNING: this retention has no age, so a full quota may never free. Give it an age, or remove the quotas"
+            );
+        }
     }
     if let Some(bytes) = next.retention.bytes() {
         connection.with_session(async |client, session| {

@@ -59,7 +59,7 @@ impl Fetches {
                 let fetched = Box::pin(fetch(broker, &mut reader, wish.offset, collector)).await;
                 let _ = answer.send(fetched);
             }
-            pending().await
+            pending::<()>().await;
         };
         (Fetches(sender), serve)
     }

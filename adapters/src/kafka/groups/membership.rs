@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn join(
         let (waiter, reply) = oneshot::channel();
         let bytes = 4 * ENTRY_BYTES + join.profile.bytes();
         with_group(broker, (&name, bytes), |group, now| {
-            group.join(join, waiter, now)
+            group.join(join, waiter, now);
         })?;
         let reply = replied(reply).await;
         if matches!(reply, Ok(_) | Err(ResponseError::MemberIdRequired)) {

@@ -155,7 +155,7 @@ impl Retention {
                 "{text:?} {cause}; expected a time such as 7d, a size such as 500GiB, or forever"
             )
         };
-        let unknown = || wrong("is no number with a known unit");
+        let unknown = || wrong("is not a number with a known unit");
         let retention = if text == "forever" {
             Retention::Forever
         } else if text.ends_with(['B', 'b']) {
@@ -165,7 +165,7 @@ impl Retention {
         } else {
             let time = humantime::parse_duration(text).map_err(|_| unknown())?;
             if time.subsec_nanos() > 0 {
-                return Err(wrong("is no whole number of seconds"));
+                return Err(wrong("is not a whole number of seconds"));
             }
             Retention::Seconds(time.as_secs())
         };

@@ -193,7 +193,7 @@ fn an_operation_that_a_reader_sent_is_never_executed() {
 }
 
 #[test]
-fn a_client_that_is_no_admin_changes_nothing() {
+fn a_client_that_is_not_an_admin_changes_nothing() {
     let mut cluster = Cluster::new();
     let list = AdminRequest::ListClients {
         after: ClientId([0; 16]),
