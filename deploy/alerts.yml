@@ -253,6 +253,8 @@ groups:
         expr: >-
           sum by (job, instance) (rate(twostep_gateway_requests_total{route=~".*append|.*batch", status=~"503|504"}[5m]))
           > 0.1 * sum by (job, instance) (rate(twostep_gateway_requests_total{route=~".*append|.*batch"}[5m]))
+          or sum by (job, instance) (rate(twostep_gateway_kafka_requests_total{api="Produce", error=~"REQUEST_TIMED_OUT|NOT_ENOUGH_REPLICAS"}[5m]))
+          > 0.1 * sum by (job, instance) (rate(twostep_gateway_kafka_requests_total{api="Produce"}[5m]))
         for: 10m
         labels: {severity: warning}
         annotations:

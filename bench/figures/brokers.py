@@ -73,16 +73,21 @@ class Brokers:
 
     def measure(self, shape: Shape, flushes: bool) -> dict[str, float]:
         """The report of the consumer, on a new topic."""
+        report = self.load_on("flush" if flushes else "cache", shape)
+        eventually("the brokers have deleted the topic", lambda: not any(self.folder.glob("broker-*/load-*")))
+        return report
+
+    def load_on(self, target: str, shape: Shape) -> dict[str, float]:
+        """`target` is `flush`, `cache`, or the address of a gateway whose order is empty."""
         assert self.load.stdin and self.load.stdout
         payload = self.folder / f"{shape.payload}-{shape.op_bytes}"
         if not payload.exists():
             subprocess.run(["twostep", "bench", *shape.flags().split(), "--save-payload", payload], check=True, timeout=60)
         os.sync()
-        words = "flush" if flushes else "cache", shape.producers, shape.in_flight, shape.op_bytes, shape.rate, shape.seconds
+        words = target, shape.producers, shape.in_flight, shape.op_bytes, shape.rate, shape.seconds
         print(*words, "lz4" if shape.compresses else "none", shape.committing_consumers, payload, file=self.load.stdin, flush=True)
         report = self.load.stdout.readline()
         assert report, "the load on Kafka has ended"
-        eventually("the brokers have deleted the topic", lambda: not any(self.folder.glob("broker-*/load-*")))
         return json.loads(report)
 
 

@@ -14,6 +14,7 @@ import cometbft
 import components
 import gateway
 import kafka
+import kafka_clients
 import lasting
 import loads
 import neighbours
@@ -31,6 +32,7 @@ PAGE = ROOT / "bench/measurements.md"
 # The heading of the first column, and what measures each row once.
 TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "kafka": ("system, and load", kafka.figures),
+    "kafka-clients": ("system, and load", kafka_clients.figures),
     "steps": ("mode, and delay one way", steps.figures),
     "appends": ("appends of one producer, up to a follower", loads.appends),
     "main": ("calls of the key-value store", loads.main),
@@ -107,8 +109,8 @@ def main() -> None:
     else:
         # Idle brokers would take processor time from the other tables.
         with kafka.RUNNING:
-            measure([name for name in names if name == "kafka"], args.rounds)
-        measure([name for name in names if name != "kafka"], args.rounds)
+            measure([name for name in names if name.startswith("kafka")], args.rounds)
+        measure([name for name in names if not name.startswith("kafka")], args.rounds)
 
 
 if __name__ == "__main__":

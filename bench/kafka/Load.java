@@ -32,8 +32,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The loads of `twostep bench --producers`, on one partition of Kafka. Each line of the input names a load, and gets a
- * line of JSON. One process runs all loads, so that its code stays compiled.
+ * The loads of `twostep bench --producers`, on one partition of Kafka or on a gateway. Each line of the input names a load, and
+ * gets a line of JSON. One process runs all loads, so that its code stays compiled.
  */
 public final class Load {
     private static final long SECOND_NS = 1_000_000_000L;
@@ -42,13 +42,13 @@ public final class Load {
 
     /**
      * With a rate of 0, an answer starts the next record. Rate and `inFlight` hold for each producer. `payload` is a file of
-     * `twostep bench --save-payload`.
+     * `twostep bench --save-payload`. `target` is `flush` or `cache` for a new topic of Kafka, or the address of a gateway.
      */
-    private record Shape(boolean flushes, int producers, int inFlight, int bytes, int rate, int seconds, String compression,
+    private record Shape(String target, int producers, int inFlight, int bytes, int rate, int seconds, String compression,
             int committingConsumers, Path payload) {
         static Shape parse(String line) {
             String[] words = line.split(" ", 9);
-            return new Shape(words[0].equals("flush"), Integer.parseInt(words[1]), Integer.parseInt(words[2]),
+            return new Shape(words[0], Integer.parseInt(words[1]), Integer.parseInt(words[2]),
                     Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6],
                     Integer.parseInt(words[7]), Path.of(words[8]));
         }
@@ -79,7 +79,12 @@ public final class Load {
             }
             int loads = 0;
             for (String line = input.readLine(); line != null; line = input.readLine()) {
-                Load load = new Load(args[0], "load-" + loads++, Shape.parse(line));
+                Shape shape = Shape.parse(line);
+                if (shape.target.contains(":")) {
+                    System.out.println(new Load(shape.target, "order", shape).run());
+                    continue;
+                }
+                Load load = new Load(args[0], "load-" + loads++, shape);
                 admin.createTopics(List.of(load.newTopic())).all().get();
                 String report = load.run();
                 admin.deleteTopics(List.of(load.topic)).all().get();
@@ -89,7 +94,7 @@ public final class Load {
     }
 
     private NewTopic newTopic() {
-        long flushEvery = shape.flushes ? 1 : Long.MAX_VALUE;
+        long flushEvery = shape.target.equals("flush") ? 1 : Long.MAX_VALUE;
         return new NewTopic(topic, 1, (short) 3)
                 .configs(Map.of("min.insync.replicas", "2", "flush.messages", Long.toString(flushEvery)));
     }

@@ -23,6 +23,9 @@ tests:
       - {series: 'twostep_gateway_requests_total{instance="failing", route="append", status="200"}', values: 0+60x30}
       - {series: 'twostep_gateway_requests_total{instance="fine", route="append", status="503"}', values: 0+1x30}
       - {series: 'twostep_gateway_requests_total{instance="fine", route="append", status="200"}', values: 0+60x30}
+      - {series: 'twostep_gateway_kafka_requests_total{instance="broker", api="Produce", error="REQUEST_TIMED_OUT"}', values: 0+60x30}
+      - {series: 'twostep_gateway_kafka_requests_total{instance="broker", api="Produce", error="NONE"}', values: 0+60x30}
+      - {series: 'twostep_gateway_kafka_requests_total{instance="fine", api="Produce", error="MESSAGE_TOO_LARGE"}', values: 0+60x30}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing", instance!=""})
         eval_time: 30m
@@ -35,6 +38,7 @@ tests:
           - {labels: '{alertname="TwostepScrubLate", instance="late"}', value: 1}
           - {labels: '{alertname="TwostepGatewayDown", instance="gone"}', value: 1}
           - {labels: '{alertname="TwostepGatewayErrors", instance="failing"}', value: 1}
+          - {labels: '{alertname="TwostepGatewayErrors", instance="broker"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'twostep_orders{job="twostep", instance="0"}', values: 1x30}

@@ -57,6 +57,7 @@ NOT_RUN = [
     ("deploy/README.md", "kubectl apply", "needs Kubernetes"),
     ("deploy/README.md", "kubectl create secret generic twostep-client", "needs Kubernetes"),
     ("deploy/README.md", "kubectl create secret generic twostep-token", "needs Kubernetes"),
+    ("deploy/README.md", "kubectl patch deployment", "needs Kubernetes"),
     ("deploy/README.md", "namespace=", "needs Kubernetes"),
 ]
 # The same for blocks that only the manuals of earlier releases have.
@@ -96,7 +97,7 @@ STARTS = {
 }
 # An earlier manual prints its own number here.
 NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [234]")
-PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26656, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
+PORTS = [6379, *range(8000, 8003), 9092, *range(26650, 26653), 26656, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
 def is_excused(block):

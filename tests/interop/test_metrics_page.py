@@ -9,7 +9,7 @@ from support import ROOT, Cluster, eventually, free_port, get
 
 PAGE = ROOT / "docs/metrics.md"
 # A metric that only a rare state exports is still declared in one of these files.
-SOURCES = ["engine/src/node/observe/ops/metrics.rs", "engine/src/mirror/ops.rs", "adapters/src/order/metrics.rs"]
+SOURCES = ["engine/src/node/observe/ops/metrics.rs", "engine/src/mirror/ops.rs", "adapters/src/order/metrics.rs", "adapters/src/kafka/metrics.rs"]
 
 
 def scrape(port, awaited):
@@ -27,17 +27,22 @@ def scrape(port, awaited):
 
 
 def exported():
-    with Cluster("--order") as cluster:
+    with Cluster("--order --kafka") as cluster:
         cluster.start_nodes()
         port = free_port()
         cluster.start("mirror", f"twostep mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{port}")
         cluster.run("twostep consumers set index oldest --cluster client-0")
         node = scrape(cluster.ops_port, ["consumer_lag_decrees", "order_copies", "gate_shut"])
         mirror = scrape(port, ["behind_decrees", "behind_seconds"])
+        port, kafka_port = free_port(), free_port()
+        cluster.start("gateway", f"twostep gateway --cluster ../client-0 --http 127.0.0.1:{port} --kafka 127.0.0.1:{kafka_port}")
+        scrape(port, ["gateway_kafka_connections"])
+        cluster.run(f"kcat -L -b 127.0.0.1:{kafka_port}")
+        gateway = scrape(port, ["gateway_kafka_requests"])
     with Chain(is_sdk=False) as chain:
         chain.begin()
         node |= scrape(chain.ops_port, ["chain_height"])
-        gateway = scrape(chain.http_port, ["gateway_chain_height", "gateway_newest_decree", "gateway_missing_links", "gateway_requests"])
+        gateway |= scrape(chain.http_port, ["gateway_chain_height", "gateway_newest_decree", "gateway_missing_links", "gateway_requests"])
     return {"Nodes": node, "Gateways": gateway, "Mirrors": mirror}
 
 
