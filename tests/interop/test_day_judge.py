@@ -4,7 +4,7 @@ import json
 import unittest
 from dataclasses import replace
 
-from day import judge, report
+from day import judge, kafka_rules, report
 from day.history import (
     Alert,
     Append,
@@ -129,7 +129,8 @@ class Judge(unittest.TestCase):
         self.breaks()
 
     def test_each_rule_has_a_test(self):
-        self.assertEqual([rule.__name__ for rule in judge.RULES if not hasattr(self, f"test_{rule.__name__}")], [])
+        rules = [rule for rule in judge.RULES if rule not in kafka_rules.RULES]
+        self.assertEqual([rule.__name__ for rule in rules if not hasattr(self, f"test_{rule.__name__}")], [])
 
     def test_one_order(self):
         for change in {"content": CONTENTS[0]}, {"client": "a1"}, {"time_ns": 0}, {"place": Place(3, 3)}, {"offset": 3}:

@@ -7,6 +7,8 @@ A scene (`ordinary`, `limits`, `peak`) plays on a `stage`, which has a `network`
 `readers`, a `stuck` consumer and the `audit` record what they see in a `history`. The `judge` reads
 only that history.
 
+One organisation has `kafka_users`, for which the judge has further `kafka_rules`.
+
 To add a feature, let a writer or a reader use it, record what it sees, and give the judge a rule.
-Each rule needs a falsified history in `test_day_judge.py`.
+Each rule needs a falsified history in `test_day_judge.py`, or in `test_day_kafka.py`.
 """

@@ -1,4 +1,5 @@
 """Plays a scene on real processes, and judges it. Needs root, iproute2 and Prometheus.
+All scenes but `limits` also need the Python package confluent-kafka.
 
 The exit status is 0 if the scene is right. Otherwise its logs are kept.
 """
@@ -11,11 +12,13 @@ import resource
 import shutil
 import sys
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 
 from . import events, judge, limits, network, ordinary, peak, report, sandbox
 from .cluster import EVERYBODY, MACHINES_PER_ORGANISATION, ORGANISATIONS
 from .history import History, Kind
+from .kafka_settings import LIBRARY
 from .organisations import ALL_LIGHT_BYTES_PER_S
 from .processes import Mishap
 from .stage import Setting
@@ -66,6 +69,8 @@ def parse() -> argparse.Namespace:
     for program in options.program, options.formed_by, "prometheus", "ip", "tc":
         if program is not None and not shutil.which(program):
             parser.error(f"there is no program {program}")
+    if options.scene != "limits" and not find_spec(LIBRARY):
+        parser.error(f"{sys.executable} lacks confluent-kafka; use a venv with the release in kafka_clients/requirements.txt")
     if options.scene == "members" and (options.seconds is not None or options.events):
         parser.error("the scene members plays its own events once, so it takes neither --seconds nor --events")
     if options.scene != "members" and options.formed_by:

@@ -6,19 +6,35 @@ import multiprocessing
 import pickle
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
-from .history import Place, Reading
+from .history import Place
 from .processes import Mishap, eventually
 from .readers import POLL_S, Consumer
 
 CONTEXT = multiprocessing.get_context("spawn")
 
 
-class Audience:
-    def __init__(self, file: Path, readers: Sequence[Consumer], committers: int | None = None) -> None:
-        """All readers commit, or the first `committers`."""
+class Reader[R](Protocol):
+    @property
+    def reading(self) -> R: ...
+
+    @property
+    def progress(self) -> int:
+        """It rises as the reader reads."""
+
+    async def follow(self) -> None: ...
+
+    def checkpoint(self) -> None: ...
+
+
+class Audience[R]:
+    def __init__(
+        self, file: Path, readers: Sequence[Reader[R]], committers: Sequence[Consumer], locate: Callable[[int], Place]
+    ) -> None:
+        """The process makes the commits of `committers`. `locate` turns a reader's progress into a place."""
         self._file = file
+        self._locate = locate
         self._slowest = CONTEXT.RawValue("q", 0)
         self._must_end = CONTEXT.RawValue("b", 0)
         arguments = (file, readers, committers, self._slowest, self._must_end)
@@ -28,13 +44,13 @@ class Audience:
     @property
     def place(self) -> Place:
         """How far the slowest reader has come."""
-        return Place(*divmod(self._slowest.value, 1 << 32))
+        return self._locate(self._slowest.value)
 
     def check(self) -> None:
         if self._process.exitcode:
             raise Mishap(f"the process of {self._file.name} ended with {self._process.exitcode}")
 
-    async def finish(self) -> list[Reading]:
+    async def finish(self) -> list[R]:
         self._must_end.value = 1
 
         async def has_ended() -> bool:
@@ -42,7 +58,7 @@ class Audience:
 
         await eventually(f"{self._file.name} ends", has_ended)
         self.check()
-        readings: list[Reading] = pickle.loads(self._file.read_bytes())
+        readings: list[R] = pickle.loads(self._file.read_bytes())
         self._file.unlink()
         return readings
 
@@ -51,22 +67,21 @@ class Audience:
         self._process.join()
 
 
-def _main(file: Path, readers: Sequence[Consumer], committers: int | None, slowest: Any, must_end: Any) -> None:
+def _main(file: Path, readers: Sequence[Reader[object]], committers: Sequence[Consumer], slowest: Any, must_end: Any) -> None:
     # The records have no cycles, and a collection would pause the readers.
     gc.disable()
 
     def has_ended() -> bool:
-        place = min(Place.of(reader.cursor) for reader in readers)
-        slowest.value = place.decree << 32 | place.position
+        slowest.value = min(reader.progress for reader in readers)
         return bool(must_end.value)
 
-    asyncio.run(_read(readers, readers[:committers], has_ended))
+    asyncio.run(_read(readers, committers, has_ended))
     for reader in readers:
         reader.checkpoint()
     file.write_bytes(pickle.dumps([reader.reading for reader in readers]))
 
 
-async def _read(readers: Sequence[Consumer], committers: Sequence[Consumer], has_ended: Callable[[], bool]) -> None:
+async def _read(readers: Sequence[Reader[object]], committers: Sequence[Consumer], has_ended: Callable[[], bool]) -> None:
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(reader.follow()) for reader in readers]
         tasks += [group.create_task(one.commit_each_second(k / len(committers))) for k, one in enumerate(committers)]

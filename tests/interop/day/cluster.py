@@ -21,6 +21,7 @@ MACHINES_PER_ORGANISATION = 2
 NODE_PORT = 27100
 OPS_PORT = 27200
 HTTP_PORT = 26657
+KAFKA_PORT = 9092
 LABEL = "gateway"
 
 
@@ -45,6 +46,8 @@ class Cluster:
         self.directory = directory
         # False while the protocol version is below 5.
         self.has_history = True
+        # The gateway of this organisation serves Kafka's clients from its next start on.
+        self.kafka_user: str | None = None
         self.members: dict[str, Member] = {}
         self.numbered: list[int] = []
         self._processes = processes
@@ -64,6 +67,7 @@ class Cluster:
     async def form(self) -> None:
         """docs/forming.md, until the nodes run. Releases without a history know neither members nor compression."""
         flags = ["--compression"] if self.has_history else []
+        flags += ["--kafka"] if self.kafka_user else []
         for name in ORGANISATIONS:
             member = self.members[name] = await self.create_keys(name)
             admin, client = (f"{name}=", f"{name}/{LABEL}=") if self.has_history else ("", "")
@@ -161,11 +165,17 @@ class Cluster:
     def address(self, node: int) -> str:
         return f"{self._node_machines[node].public}:{self._node_ports[node]}"
 
+    def broker(self, organisation: str) -> Endpoint:
+        """The token of the gateway is also the password of Kafka's clients."""
+        return self.gateways[organisation][0]._replace(port=KAFKA_PORT)
+
     async def _start_gateway(self, organisation: str, number: int) -> None:
         """deploy/twostep-gateway.service"""
         gateway = self.gateways[organisation][number]
         client = self.members[organisation].client_directory
         command = f"gateway --cluster {client} --http {gateway} --http-token-file {organisation}/token-{number}"
+        if organisation == self.kafka_user:
+            command += f" --kafka {self.broker(organisation)} --kafka-password-file {organisation}/token-{number}"
         self._processes.start(f"gateway-{organisation}-{number}", self._words(self._offices[organisation].prefix, command))
         await self.wait_ready(gateway)
 

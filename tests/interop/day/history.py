@@ -2,10 +2,16 @@
 
 import math
 import zlib
+from array import array
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
+
+# A caller that has had no success for this long is shut out.
+STARVED_S = 30
+# Stands for an error when a member of a group loses its partition.
+REVOKED_ASSIGNMENT = "revoked assignment"
 
 
 class Place(NamedTuple):
@@ -34,6 +40,22 @@ class Content(NamedTuple):
         return Content(len(operation), zlib.crc32(operation))
 
 
+def fingerprint(client: str, time_ms: int, content: Content) -> int:
+    """Stands for all that a Kafka consumer learns about a record, beside its offset."""
+    return zlib.crc32(b"%s %d %d %d %d" % (client.encode(), time_ms, *content))
+
+
+class KafkaFailure(NamedTuple):
+    """An error that a Kafka client has reported, or that its gateway has counted."""
+
+    at: float
+    organisation: str
+    request: str
+    error: str
+    text: str
+    sent: float
+
+
 @dataclass(slots=True)
 class Append:
     """One operation or batch, with all its attempts."""
@@ -56,6 +78,10 @@ class Append:
     offsets: tuple[int, int] | None = None
     acknowledged: float = 0.0
     was_called_repeat: bool = False
+    # A Kafka producer is told offsets and a time, or a final error. Only the judge can find its place.
+    uses_kafka: bool = False
+    time_ms: int | None = None
+    final_error: KafkaFailure | None = None
 
     @property
     def size(self) -> int:
@@ -147,6 +173,36 @@ class Reading:
     cut_offs: list[Cut] = field(default_factory=list)
     commits: int = 0
     failures: list[Failure] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class Commit:
+    sent: float
+    offset: int
+    acknowledged: float = math.inf
+
+
+class Lookup(NamedTuple):
+    """A member has asked for the committed offset of its group."""
+
+    sent: float
+    answered: float
+    offset: int
+
+
+@dataclass
+class Group:
+    """What the only member of a Kafka group saw. It has one commit in flight at most."""
+
+    name: str
+    organisation: str
+    first_offset: int
+    # These two have an item for each record.
+    offsets: array[int] = field(default_factory=lambda: array("q"))
+    fingerprints: array[int] = field(default_factory=lambda: array("I"))
+    commits: list[Commit] = field(default_factory=list)
+    lookups: list[Lookup] = field(default_factory=list)
+    failures: list[KafkaFailure] = field(default_factory=list)
 
 
 class Kind(Enum):
@@ -268,6 +324,11 @@ class History:
     backlogs: list[Backlog] = field(default_factory=list)
     # The first is a replica's.
     readings: list[Reading] = field(default_factory=list)
+    groups: list[Group] = field(default_factory=list)
+    # Those of producers, and those that the gateway has counted.
+    kafka_failures: list[KafkaFailure] = field(default_factory=list)
+    # How many requests of each of Kafka's APIs the gateway has answered without an error.
+    kafka_answers: Counter[str] = field(default_factory=Counter)
     events: list[Event] = field(default_factory=list)
     lags: list[Lag] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
@@ -299,3 +360,8 @@ class History:
     starvations: list[Incident] = field(default_factory=list)
     # It also appends operations of this size with a command that records no places.
     unrecorded_size: int | None = None
+
+    @property
+    def order(self) -> list[Sighting]:
+        """As the first replica saw it."""
+        return self.readings[0].sightings if self.readings else []

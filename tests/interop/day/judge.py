@@ -6,18 +6,18 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from itertools import pairwise, zip_longest
 
+from . import kafka_rules
 from .history import (
     Alert,
     Append,
     Failure,
     History,
-    Interruption,
     Kind,
     Lag,
     Place,
     Reading,
-    Sighting,
 )
+from .moments import event_at, interruptions, when
 
 # These stop a node or begin an epoch, so they change the leader by design.
 MAY_CHANGE_THE_LEADER = {Kind.OUTAGE, Kind.RESTART, Kind.REPLACEMENT, Kind.UPGRADE, Kind.ADMISSION, Kind.EXPULSION}
@@ -45,6 +45,7 @@ RESTORE_GAP_MIN = 1 << 40
 
 def findings(history: History) -> dict[str, list[str]]:
     """The violations by rule. A right history has none."""
+    history = kafka_rules.with_places(history)
     found = {rule.__name__: list(rule(history)) for rule in RULES}
     return {name: texts for name, texts in found.items() if texts}
 
@@ -53,21 +54,12 @@ def lag_bound_s(lag: Lag) -> float:
     return 2 * lag.backlog_bytes / lag.spare_bytes_per_s + LAG_GRACE_S
 
 
-def event_at(history: History, at: float) -> Kind | None:
-    return next((event.kind for event in history.events if event.began <= at <= event.ended), None)
-
-
-def when(history: History, at: float) -> str:
-    kind = event_at(history, at)
-    return f"at {at - history.began:.0f} s ({kind.value if kind else 'no event'})"
-
-
 def all_failures(history: History) -> list[Failure]:
     return sorted(history.failures + [one for reading in history.readings for one in reading.failures])
 
 
 def one_order(history: History) -> Iterator[str]:
-    order = _order(history)
+    order = history.order
     for before, after in pairwise(order):
         if after.place <= before.place:
             yield f"{after.place} follows {before.place}"
@@ -90,7 +82,7 @@ def one_order(history: History) -> Iterator[str]:
 
 
 def readers_finish(history: History) -> Iterator[str]:
-    order = _order(history)
+    order = history.order
     if not order:
         yield "nothing was read"
         return
@@ -102,7 +94,7 @@ def readers_finish(history: History) -> Iterator[str]:
 
 
 def acknowledged_at_its_place(history: History) -> Iterator[str]:
-    contents = {one.place: one.content for one in _order(history)}
+    contents = {one.place: one.content for one in history.order}
     for append in _acknowledged(history):
         if [contents.get(place) for place in _places(append)] != append.contents:
             yield f"an append of {append.writer} is not at {append.place}"
@@ -112,7 +104,7 @@ def exactly_once(history: History) -> Iterator[str]:
     claims = Counter(place for append in _acknowledged(history) for place in _places(append))
     yield from (f"{count} appends were given {place}" for place, count in claims.items() if count > 1)
     unknown = Counter(content for one in history.appends if not one.place and not one.is_repeat for content in one.contents)
-    for one in _order(history):
+    for one in history.order:
         if one.place not in claims and one.content.size != history.unrecorded_size:
             unknown[one.content] -= 1
             if unknown[one.content] < 0:
@@ -120,7 +112,7 @@ def exactly_once(history: History) -> Iterator[str]:
 
 
 def true_clients(history: History) -> Iterator[str]:
-    clients = {one.place: one.client for one in _order(history)}
+    clients = {one.place: one.client for one in history.order}
     pairs = {(one.organisation, clients[one.place]) for one in _acknowledged(history) if one.place in clients}
     if not len(pairs) == len({name for name, _ in pairs}) == len({client for _, client in pairs}):
         yield f"organisations and clients do not correspond: {sorted(pairs)}"
@@ -153,7 +145,7 @@ def repeats_get_the_first_place(history: History) -> Iterator[str]:
 
 def offsets_are_dense(history: History) -> Iterator[str]:
     """They count from 0. The first operation of a restored cluster continues far above."""
-    order = _order(history)
+    order = history.order
     expected = 0
     gaps: list[Place] = []
     for one in order:
@@ -180,7 +172,7 @@ def offsets_are_dense(history: History) -> Iterator[str]:
 
 
 def answers_have_true_offsets(history: History) -> Iterator[str]:
-    offsets = {one.place: one.offset for one in _order(history)}
+    offsets = {one.place: one.offset for one in history.order}
     for append in history.appends:
         # Another rule reports an append that is not in the order.
         if append.place in offsets and (append.offsets or append.needs_offsets):
@@ -202,7 +194,7 @@ def openings_return_the_last_mark(history: History) -> Iterator[str]:
 
 def a_stuck_consumer_has_its_true_lag(history: History) -> Iterator[str]:
     """The lag counts all that was acknowledged before the question, and nothing that was sent after the answer."""
-    order = _order(history)
+    order = history.order
     places = [one.place for one in order]
     sent = {place: one.due for one in _acknowledged(history) for place in _places(one)} if history.backlogs else {}
     for one in history.backlogs:
@@ -222,7 +214,7 @@ def no_request_fails(history: History) -> Iterator[str]:
         is_told_to_wait = one.organisation == history.demanding and one.status in (503, 504) and one.reason != "throttled"
         if not is_slowed_repeat and not is_told_to_wait and not _is_caused_by_operators(history, one):
             yield f"{when(history, one.at)}: {one.request} of {one.organisation}: {one.status} {one.text}"
-    for append in history.appends:
+    for append in (one for one in history.appends if not one.uses_kafka):
         if not append.place and not append.is_repeat and not _is_expelled(history, append.organisation, history.ended):
             yield f"{when(history, append.due)}: an append of {append.writer} was never acknowledged"
 
@@ -234,7 +226,7 @@ def _is_caused_by_operators(history: History, failure: Failure) -> bool:
     if failure.reason in ("throttled", "quota"):
         return False
     is_expelled = _is_expelled(history, failure.organisation, failure.at)
-    met = _interruptions(history, failure.organisation, failure.sent, failure.at)
+    met = interruptions(history, failure.organisation, failure.sent, failure.at)
     if failure.names_revocation:
         return failure.status in (403, 504) and (is_expelled or any(one.replaces_keys for one in met))
     return failure.status in OF_AN_INTERRUPTION and (is_expelled or bool(met))
@@ -249,12 +241,12 @@ def no_consumer_is_cut_off(history: History) -> Iterator[str]:
     for reading in history.readings:
         for one in reading.cut_offs:
             name = reading.organisation
-            if not _interruptions(history, name, one.opened, one.at) and not _is_expelled(history, name, one.at):
+            if not interruptions(history, name, one.opened, one.at) and not _is_expelled(history, name, one.at):
                 yield f"{when(history, one.at)}: {reading.name}: {one.text}"
 
 
 def the_expelled_stay_out(history: History) -> Iterator[str]:
-    contents = {one.content for one in _order(history)}
+    contents = {one.content for one in history.order}
     for expulsion in history.expulsions:
         later = [one for one in history.appends if one.due > expulsion.ended and not one.is_repeat]
         for append in later:
@@ -317,7 +309,7 @@ def _is_true_of_a_restore(history: History, alert: Alert) -> bool:
     return alert.name == "TwostepGatewayDown" and any(
         has_lasted(one.began, one.ended, OUTAGE_THAT_ALERTS_S)
         for standstill in history.standstills
-        for one in _interruptions(history, alert.organisation or "", standstill.began, standstill.ended)
+        for one in interruptions(history, alert.organisation or "", standstill.began, standstill.ended)
     )
 
 
@@ -327,7 +319,7 @@ def _is_true_of_restarts(history: History, alert: Alert) -> bool:
 
     if alert.name == "TwostepRestarting":
         restarts = [one.ended for one in history.outages if one.node == alert.node]
-        restarts += [min(one.ended, alert.at) for one in _interruptions(history, alert.organisation or "", 0, alert.at)]
+        restarts += [min(one.ended, alert.at) for one in interruptions(history, alert.organisation or "", 0, alert.at)]
         return sum(map(is_recent, restarts)) >= RESTARTS_THAT_ALERT
     changes = sum(is_recent(one.at) for one in history.leader_changes)
     return alert.name == "TwostepLeaderChanges" and changes >= LEADER_CHANGES_THAT_ALERT
@@ -373,22 +365,12 @@ def operations_succeed(history: History) -> Iterator[str]:
     yield from (f"{when(history, one.at)}: {one.text}" for one in history.mishaps)
 
 
-def _interruptions(history: History, organisation: str, first: float, last: float) -> list[Interruption]:
-    """Those that overlap this time."""
-    first = min(first, last)
-    return [one for one in history.interruptions if one.organisation == organisation and one.began <= last and first <= one.ended]
-
-
 def _is_expelled(history: History, organisation: str, at: float) -> bool:
     return any(one.organisation == organisation and one.began <= at for one in history.expulsions)
 
 
 def _last_places(reading: Reading) -> list[Place]:
     return [one.place for one in reading.sightings[-1:]] + [one.place for one in reading.checkpoints[-1:]]
-
-
-def _order(history: History) -> list[Sighting]:
-    return history.readings[0].sightings if history.readings else []
 
 
 def _acknowledged(history: History) -> list[Append]:
@@ -425,4 +407,5 @@ RULES: list[Callable[[History], Iterator[str]]] = [
     lags_end_in_time,
     repairs_end_in_time,
     the_retention_deletes,
+    *kafka_rules.RULES,
 ]

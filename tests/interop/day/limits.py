@@ -12,7 +12,7 @@ import subprocess
 import time
 
 from .cluster import ORGANISATIONS
-from .history import Failure, History, Incident, Place
+from .history import STARVED_S, Failure, History, Incident, Place
 from .payloads import BATCH_BYTES_PER_OPERATION, BATCH_HEADER_BYTES, REQUEST_BYTES_MAX
 from .processes import Mishap
 from .readers import Consumer, Replica
@@ -20,7 +20,6 @@ from .records import Record
 from .stage import Setting, Stage
 from .writers import (
     LIGHT_PRODUCERS,
-    STARVED_S,
     Caller,
     NamedProducer,
     light_producer,

@@ -6,6 +6,7 @@ import time
 
 from .cluster import LABEL, NEWCOMER, ORGANISATIONS
 from .history import Expulsion, Place
+from .kafka_users import KAFKA_USER
 from .lags import Lags
 from .organisations import IMPORTER, start_readers, start_writers
 from .stage import Stage
@@ -63,7 +64,8 @@ class Members:
     async def expel(self) -> None:
         """The member does not help: its node and its applications run on."""
         stage = self._stage
-        name = self._draw.choice([name for name in ORGANISATIONS if name != IMPORTER])
+        # The import and Kafka's clients must live through the restore.
+        name = self._draw.choice([name for name in ORGANISATIONS if name not in (IMPORTER, KAFKA_USER)])
         member = self._cluster.members[name]
         learners = await self._learners()
         signers = await self._admins.propose(f"members expel {name}", without=name)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from .events import Events
 from .history import Event, History, Kind
+from .kafka_users import check_that_kafka_was_watched
 from .organisations import IMPORTER, open_for_business
 from .processes import Mishap
 from .stage import Setting, Stage
@@ -40,6 +41,7 @@ async def play(setting: Setting, peak: float, seconds: float, kinds: Sequence[Ki
                 history.events.append(Event(kind, began, time.monotonic()))
             await asyncio.sleep(QUIET_S)
         await stage.end()
+        check_that_kafka_was_watched(stage)
         if not history.backlogs or not any(one.mark for one in history.openings):
             raise Mishap("the scene has seen no lag of the stuck consumer, or no mark of the import")
 

@@ -84,6 +84,12 @@ class Consumer:
         self._connection = Connection(gateway)
         self._crc = 0
 
+    @property
+    def progress(self) -> int:
+        """Its place as one number, which `place_of` reads."""
+        place = Place.of(self.cursor)
+        return place.decree << 32 | place.position
+
     async def follow(self) -> None:
         """Resumes after a cut-off, so that the judge still sees the rest of the order."""
         while True:
@@ -208,6 +214,10 @@ class SlowConsumer(Parser):
         while True:
             self._take(stream.lines(len(BUFFER)))
             await asyncio.sleep(0.002 if stream.is_drained else 0)
+
+
+def place_of(progress: int) -> Place:
+    return Place(*divmod(progress, 1 << 32))
 
 
 def sighting(fields: dict[str, Any], stream_crc: int) -> Sighting:

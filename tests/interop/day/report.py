@@ -1,24 +1,29 @@
 """The figures and the verdict of a scene, as text."""
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 
 from .history import History
-from .judge import all_failures, lag_bound_s, when
+from .judge import all_failures, lag_bound_s
+from .kafka_rules import all_kafka_failures, with_places
+from .moments import when
 
 EXAMPLES_PER_RULE = 4
 
 
 def figures(history: History) -> Iterator[str]:
+    history = with_places(history)
     seconds = history.ended - history.began
     new = [append for append in history.appends if append.place and not append.is_repeat]
     operations = sum(len(append.contents) for append in new)
     yield f"appended: {operations:,} operations in {seconds:.0f} s, {sum(one.size for one in new) / seconds / 1e6:.2f} MB/s"
     requests = history.successes + Counter(commit=sum(reading.commits for reading in history.readings))
+    requests.update("commit of a group" for group in history.groups for one in group.commits if one.acknowledged < math.inf)
     yield "requests a second: " + ", ".join(f"{name} {count / seconds:.1f}" for name, count in sorted(requests.items()))
     yield "cores: " + "; ".join(f"{name} {used / seconds:.2f}" for name, used in sorted(history.cpu_s.items()))
     light = [append for append in new if "/light-" in append.writer]
-    groups = {"all the time": light}
+    groups = {"all the time": light, "those that use Kafka": [one for one in light if one.uses_kafka]}
     for event in history.events:
         groups.setdefault(event.kind.value, []).extend(one for one in light if event.began <= one.due <= event.ended)
     for name, appends in groups.items():
@@ -51,6 +56,9 @@ def figures(history: History) -> Iterator[str]:
     refusals = Counter((one.organisation, one.request, one.status, one.reason) for one in all_failures(history))
     for (organisation, request, status, reason), count in sorted(refusals.items()):
         yield f"not answered with 200: {count:,} × {request} of {organisation}: {status} {reason}"
+    errors = Counter((one.organisation, one.request, one.error) for one in all_kafka_failures(history))
+    for (organisation, request, error), count in sorted(errors.items()):
+        yield f"errors of Kafka: {count:,} × {request} of {organisation}: {error}"
 
 
 def verdict(findings: dict[str, list[str]]) -> Iterator[str]:

@@ -79,12 +79,12 @@ async def _back_up_and_create_keys(cluster: Cluster, name: str) -> str:
 
 
 async def _wait_for_the_producers(stage: Stage) -> None:
-    """Each learns with its next append that it is fenced."""
+    """A named producer learns with its next append that it is fenced. A Kafka producer must not notice."""
     appends = [one for one in stage.history.appends if one.organisation in stage.cluster.members]
-    producers = {one.writer for one in appends if one.sequence is not None}
+    producers = {one.writer for one in appends if one.sequence is not None or one.uses_kafka} - stage.ledger.retired
     since = len(stage.history.appends)
 
     async def have_resumed() -> bool:
-        return producers <= {one.writer for one in stage.history.appends[since:] if one.place}
+        return producers <= {one.writer for one in stage.history.appends[since:] if one.acknowledged}
 
-    await eventually("all named producers append again", have_resumed)
+    await eventually("all producers append again", have_resumed)

@@ -23,15 +23,15 @@ from support import PATIENCE_S
 
 from . import cpu, web
 from .admins import Admins
-from .audience import Audience
+from .audience import Audience, Reader
 from .audit import Audit
 from .cluster import Cluster
-from .history import History, Incident, Interruption, Place, Reading
+from .history import Group, History, Incident, Interruption, Place, Reading
 from .network import Network
 from .payloads import Payloads
 from .processes import Mishap, Processes, eventually
 from .prometheus import Prometheus
-from .readers import Consumer
+from .readers import Consumer, place_of
 from .timeline import Timeline
 from .watch import Watch
 from .web import Endpoint
@@ -71,7 +71,8 @@ class Stage:
         self.audit = Audit(self.cluster, self.admins, self.history)
         self.watch = Watch(self.history, len(self.cluster.ops))
         self._prometheus = Prometheus(self.cluster)
-        self._audiences: dict[str, Audience] = {}
+        self._audiences: dict[str, Audience[Reading]] = {}
+        self._groups: Audience[Group] | None = None
         self._numbers = itertools.count()
         self._cpu_s_before = cpu.seconds()
         self._callers: list[Caller] = []
@@ -94,7 +95,7 @@ class Stage:
             self.history.cpu_s = cpu.seconds() - self._cpu_s_before
             await self._collect_readings()
         finally:
-            for audience in self._audiences.values():
+            for audience in self._all_audiences():
                 audience.kill()
             for caller in self._callers:
                 caller.close()
@@ -115,11 +116,16 @@ class Stage:
         monitors = [self.watch.follow(node, ops) for node, ops in enumerate(self.cluster.ops)]
         gateway = next(iter(self.cluster.gateways.values()))[0]
         monitors += [self.watch.follow_expiry(gateway), self._supervise(), self._bound_the_disk()]
-        self._monitors = [self._group.create_task(monitor) for monitor in monitors]
+        for monitor in monitors:
+            self.monitor(monitor)
         self.history.began = time.monotonic()
         self._cpu_s_before = cpu.seconds()
         self.processes.note("the scene begins")
         return await self.cursor(gateway, "newest")
+
+    def monitor(self, monitor: Coroutine[Any, Any, None]) -> None:
+        """It runs until the scene ends."""
+        self._monitors.append(self._group.create_task(monitor))
 
     def monitor_the_members(self) -> None:
         self._prometheus.list_the_targets()
@@ -141,9 +147,13 @@ class Stage:
         """The writer must return soon after the ledger begins to close."""
         self._writers.append(self._group.create_task(writer))
 
-    def read(self, name: str, readers: Sequence[Consumer], committers: int | None = None) -> Audience:
-        self._audiences[name] = Audience(self.directory / f"readers-{name}", readers, committers)
+    def read(self, name: str, readers: Sequence[Consumer], committers: int | None = None) -> Audience[Reading]:
+        """All readers commit, or the first `committers`."""
+        self._audiences[name] = Audience(self.directory / f"readers-{name}", readers, readers[:committers], place_of)
         return self._audiences[name]
+
+    def join_groups(self, members: Sequence[Reader[Group]], locate: Callable[[int], Place]) -> None:
+        self._groups = Audience(self.directory / "readers-groups", members, [], locate)
 
     async def stop_reading(self, name: str) -> list[Reading]:
         readings = await self._audiences[name].finish()
@@ -187,7 +197,7 @@ class Stage:
         await eventually(f"all readers reach {place}", have_arrived, PATIENCE_S)
 
     def slowest_reader(self) -> Place:
-        return min(audience.place for audience in self._audiences.values())
+        return min(audience.place for audience in self._all_audiences())
 
     async def end(self) -> None:
         """Lets the writers finish, and the readers reach a last operation that follows all others."""
@@ -202,6 +212,9 @@ class Stage:
     def remove(self) -> None:
         shutil.rmtree(self.directory)
 
+    def _all_audiences(self) -> list[Audience[Any]]:
+        return [*self._audiences.values(), *([self._groups] if self._groups else [])]
+
     async def _collect_readings(self) -> None:
         results = await asyncio.gather(*(one.finish() for one in self._audiences.values()), return_exceptions=True)
         for result in reversed(results):
@@ -209,12 +222,16 @@ class Stage:
                 self.history.mishaps.append(Incident(time.monotonic(), str(result)))
             else:
                 self.history.readings[:0] = result
+        try:
+            self.history.groups = await self._groups.finish() if self._groups else []
+        except Mishap as mishap:
+            self.history.mishaps.append(Incident(time.monotonic(), str(mishap)))
 
     async def _supervise(self) -> None:
         timeline = Timeline(self._logs / "timeline.log")
         while True:
             await asyncio.sleep(SUPERVISION_S)
-            audiences = self._audiences.values()
+            audiences = self._all_audiences()
             timeline.add(self.ledger.newest.decree, self.watch.executed, [one.place.decree for one in audiences])
             self.processes.check()
             for audience in audiences:

@@ -1,7 +1,9 @@
-"""Upgrades the cluster of an earlier release as docs/upgrading.md says, names its members and allows compression."""
+"""Upgrades the cluster of an earlier release as docs/upgrading.md says, and begins to use what is new."""
 
 from .cluster import LABEL
+from .kafka_users import KAFKA_USER
 from .lags import Lags
+from .organisations import move_to_kafka
 from .stage import Stage
 
 
@@ -13,6 +15,7 @@ async def upgrade(stage: Stage, lags: Lags) -> None:
     await _name_the_members(stage)
     await stage.admins.change("set compression=on", "compression is on")
     stage.ledger.has_records = True
+    await _serve_kafka(stage, lags)
 
 
 async def _replace_the_binary(stage: Stage, lags: Lags) -> None:
@@ -24,6 +27,17 @@ async def _replace_the_binary(stage: Stage, lags: Lags) -> None:
         with stage.interruption(name):
             await cluster.restart_gateway(name)
         await lags.of_readers(f"the readers of {name}")
+
+
+async def _serve_kafka(stage: Stage, lags: Lags) -> None:
+    """docs/kafka.md, "Run the gateways"."""
+    await stage.admins.change("set request_bytes_max=2097152", "request_bytes_max = 2097152")
+    await stage.admins.change("set operation_bytes_max=8388608", "an operation has at most")
+    stage.cluster.kafka_user = KAFKA_USER
+    with stage.interruption(KAFKA_USER):
+        await stage.cluster.restart_gateway(KAFKA_USER)
+    await lags.of_readers(f"the readers of {KAFKA_USER}")
+    await move_to_kafka(stage)
 
 
 async def _name_the_members(stage: Stage) -> None:

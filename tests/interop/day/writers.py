@@ -3,14 +3,25 @@
 import asyncio
 import itertools
 import math
+import random
 import time
 import zlib
 from base64 import b64decode, urlsafe_b64encode
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from urllib.parse import quote
 
-from .history import Append, Content, Failure, History, Incident, Opening, Place
+from .history import (
+    STARVED_S,
+    Append,
+    Content,
+    Failure,
+    History,
+    Incident,
+    Opening,
+    Place,
+)
 from .payloads import Payloads, with_attributes
 from .records import Record
 from .web import Answer, Connection, Endpoint
@@ -21,8 +32,6 @@ LIGHT_APPENDS_PER_S = 4
 LIGHT_BYTES_PER_S = LIGHT_PRODUCERS * LIGHT_APPENDS_PER_S * 660
 RETRIED = {0, 408, 502, 503, 504}
 RETRY_PAUSE_S = 0.25
-# A caller that has had no success for this long is shut out.
-STARVED_S = 30
 # The light producers below this number send bare operations.
 FIRST_WITH_RECORDS = 2
 # The import sends at most one in so many batches through its named producer, and opens that name again this often.
@@ -44,6 +53,10 @@ class Ledger:
         self.has_records = True
         # The applications of these organisations have stopped.
         self.dismissed: set[str] = set()
+        # Kafka producers have replaced the light producers with these names.
+        self.retired: set[str] = set()
+        # The offset and the place of each operation that was the newest one.
+        self._landmarks: list[tuple[int, Place]] = []
 
     def acknowledge(self, append: Append, first: Place) -> None:
         append.place = first
@@ -51,7 +64,14 @@ class Ledger:
         last = Place(first.decree, first.position + len(append.contents) - 1)
         if last.decree > self.newest.decree:
             self.progress.append((time.monotonic(), last.decree))
+        if last > self.newest and append.offsets:
+            self._landmarks.append((append.offsets[1], last))
         self.newest = max(self.newest, last)
+
+    def place_before(self, offset: int) -> Place:
+        """How far a reader with this next offset has come at least."""
+        count = bisect_left(self._landmarks, offset, key=lambda landmark: landmark[0])
+        return self._landmarks[count - 1][1] if count else Place(0, 0)
 
     def is_over_for(self, organisation: str) -> bool:
         return self.is_closing or organisation in self.dismissed
@@ -201,28 +221,38 @@ async def sleep_until(due: float) -> None:
     await asyncio.sleep(max(0, due - time.monotonic()))
 
 
+def light_name(organisation: str, number: int) -> str:
+    return f"{organisation}/light-{number}"
+
+
+def light_events(writer: str, draw: random.Random, thinning: int) -> Iterator[tuple[str, float]]:
+    """The name of each event, and when it is due."""
+    due = time.monotonic()
+    for count in itertools.count():
+        due += draw.uniform(0.5, 1.5) * thinning / LIGHT_APPENDS_PER_S
+        yield f"{writer}/{count}", due
+
+
 async def light_producer(caller: Caller, number: int, thinning: int = 1) -> None:
     """Sends one event at a time. Even numbers are named producers, and odd ones use idempotency keys."""
     ledger = caller.ledger
-    name = f"{caller.organisation}/light-{number}"
+    name = light_name(caller.organisation, number)
     draw = ledger.payloads.generator(name)
     producer = NamedProducer(caller, name)
     has_keys = number % 2 == 1
     if not has_keys and not await producer.open():
         return
-    due = time.monotonic()
-    for count in itertools.count():
-        due += draw.uniform(0.5, 1.5) * thinning / LIGHT_APPENDS_PER_S
+    for key, due in light_events(name, draw, thinning):
         await sleep_until(due)
-        if ledger.is_over_for(caller.organisation):
+        if ledger.is_over_for(caller.organisation) or name in ledger.retired:
             return
-        event = ledger.payloads.light(f"{name}/{count}", draw)
+        event = ledger.payloads.light(key, draw)
         has_attributes = ledger.has_records and number >= FIRST_WITH_RECORDS
-        records = [with_attributes(f"{name}/{count}", event, draw)] if has_attributes else []
+        records = [with_attributes(key, event, draw)] if has_attributes else []
         if has_keys and records:
-            await caller.append_batch(name, f"{name}/{count}", records, due=due)
+            await caller.append_batch(name, key, records, due=due)
         elif has_keys:
-            await caller.append_with_key(name, f"{name}/{count}", event, due)
+            await caller.append_with_key(name, key, event, due)
         elif not await (producer.append_batch(records, due) if records else producer.append(event, due)):
             return
 
