@@ -13,7 +13,7 @@ use crate::peer::{Peer, evict_for_memory};
 pub const DEFAULT_BYTES: usize = 128 << 20;
 pub(crate) const USED_UP: &str = "the gateway's memory for clients is used up; send less at a time, try again, or raise --memory";
 /// What each account may hold outside of the budget. Bytes.
-const FREE_BYTES: usize = 16 << 10;
+pub(crate) const FREE_BYTES: usize = 16 << 10;
 
 static BYTES_MAX: AtomicUsize = AtomicUsize::new(DEFAULT_BYTES);
 static USED: AtomicUsize = AtomicUsize::new(0);

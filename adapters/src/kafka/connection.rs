@@ -22,6 +22,7 @@ use twostep_engine::__private::{Admission, Secrets};
 use super::api::{Answer, Close, Request};
 use super::broker::Broker;
 use super::fetching::{self, Fetches};
+use super::groups::Commits;
 use super::memory::{Charge, Memory, Within};
 use super::producing::{Produce, Producers};
 use super::sasl::{self, Stranger};
@@ -52,6 +53,7 @@ struct Connection<'a> {
     memory: Memory,
     producers: Producers<'a>,
     fetches: Fetches,
+    commits: Commits,
     /// Whether the client has sent its last request.
     is_closing: watch::Sender<bool>,
 }
@@ -75,7 +77,9 @@ pub(super) async fn serve(
         greet(broker, door, reader, peer, &memory),
     ));
     let (mut input, output, admission) = match select(greeting, pin!(broker.ending())).await {
-        Either::Left((greeted, _)) => greeted.map_err(|_| Close::Quietly)??,
+        Either::Left((greeted, _)) => greeted.map_err(|_| {
+            Close::Because("it did not finish TLS and the password within ten seconds".to_owned())
+        })??,
         Either::Right(_) => return Ok(()),
     };
     let (fetches, reader) = Fetches::new(broker, peer, memory.clone());
@@ -85,6 +89,7 @@ pub(super) async fn serve(
         memory,
         producers: Producers::new(broker),
         fetches,
+        commits: Commits::default(),
         is_closing: watch::Sender::new(false),
     };
     let mut turns = Turns::new(output);
@@ -179,6 +184,14 @@ impl Connection<'_> {
 
     async fn handle(&self, arrival: Arrival, mut turn: Turn<Output>) -> Result<(), Close> {
         let request = &arrival.request;
+        let commit = match request.api {
+            ApiKey::OffsetCommit => Some(self.commits.add(request)?),
+            ApiKey::Heartbeat => None,
+            _ => {
+                self.commits.separate();
+                None
+            }
+        };
         if let Some(produce) = arrival.produce {
             let produced = self.producers.produce(request, produce, &mut turn).await;
             self.broker
@@ -197,9 +210,14 @@ impl Connection<'_> {
             _ => None,
         };
         let output = turn.wait().await;
-        match heartbeat {
-            Some(answer) => self.send(request, &answer?, output).await?,
-            None => Box::pin(self.answer(request, output)).await?,
+        match (heartbeat, commit) {
+            (Some(answer), _) => self.send(request, &answer?, output).await?,
+            (_, Some(commit)) => {
+                let answer = Box::pin(async { Ok(commit.answer(self.broker, request).await) });
+                let answer = self.unless_closing(answer).await?;
+                self.send(request, &answer, output).await?;
+            }
+            _ => Box::pin(self.answer(request, output)).await?,
         }
         turn.end();
         Ok(())
@@ -231,7 +249,6 @@ impl Connection<'_> {
                     .await?
             }
             ApiKey::LeaveGroup => Box::pin(groups::leave(broker, request)).await?,
-            ApiKey::OffsetCommit => Box::pin(groups::commit(broker, request)).await?,
             ApiKey::OffsetFetch => Box::pin(groups::committed(broker, request)).await?,
             ApiKey::ListGroups => Box::pin(groups::list(broker, request)).await,
             ApiKey::DescribeGroups => Box::pin(groups::describe(broker, request)).await?,
@@ -258,7 +275,7 @@ impl Connection<'_> {
         Ok(output.send(&answer.frame).await?)
     }
 
-    /// For requests that may wait for minutes, and that a client repeats after the end of its connection.
+    /// For requests that may wait for long, and that a client repeats after the end of its connection.
     async fn unless_closing<T>(
         &self,
         work: impl Future<Output = Result<T, Close>>,

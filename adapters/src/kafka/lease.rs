@@ -11,6 +11,7 @@ use tracing::{info, warn};
 use twostep_engine::__private::groups::{
     Gateway, GroupAnswer, GroupRefusal, GroupRequest, LeaseState, call, read,
 };
+use twostep_engine::__private::streams::newest_offset;
 use twostep_engine::__private::{Hindrance, told_hindrance};
 use twostep_engine::SessionPool;
 
@@ -42,6 +43,8 @@ struct View {
     /// When the last attempt ended, with or without success.
     tried_at: Option<Instant>,
     refusal: Option<GroupRefusal>,
+    /// Where it sends its clients while fewer than f+1 learners answer.
+    substitute: Option<Address>,
 }
 
 #[derive(Default)]
@@ -99,6 +102,11 @@ impl Lease {
         }
     }
 
+    /// Whether it cannot even read the order, and another gateway may be better off.
+    pub fn is_cut_off(&self) -> bool {
+        self.view.borrow().substitute.is_some()
+    }
+
     /// Without a known holder, this gateway is the only one that is known to run.
     pub async fn brokers(&self) -> Brokers {
         self.refresh(REFRESHED_WITHIN).await;
@@ -107,7 +115,8 @@ impl Lease {
         if !all.contains(&self.address) {
             all.push(self.address.clone());
         }
-        let leader = view.other_holder().map_or(&self.address, |(it, _)| it);
+        let other = view.other_holder().map(|(it, _)| it);
+        let leader = other.or(view.substitute.as_ref()).unwrap_or(&self.address);
         Brokers {
             leader: leader.clone(),
             all,
@@ -116,6 +125,9 @@ impl Lease {
 
     /// Succeeds if this gateway holds the lease, or can take it now.
     pub async fn hold(&self) -> Result<(), ResponseError> {
+        if self.is_cut_off() {
+            return Err(ResponseError::NotCoordinator);
+        }
         if self.term().is_none() && self.view.borrow().other_holder().is_none() {
             self.is_needed.store(true, Relaxed);
             self.renewed(TAKEN_WITHIN).await;
@@ -152,10 +164,15 @@ impl Lease {
         loop {
             let began = Instant::now();
             let is_needed = self.is_needed.swap(false, Relaxed);
-            if is_needed || told_hindrance(self.sessions.client()) != Some(Hindrance::NoSpace) {
-                self.renew().await;
-            } else {
-                self.check_term().await;
+            let is_full = told_hindrance(self.sessions.client()) == Some(Hindrance::NoSpace);
+            // A gateway that is cut off asks only the learners, because they may return without a quorum.
+            let is_answered = !self.is_cut_off()
+                && match is_needed || !is_full {
+                    true => self.renew().await,
+                    false => self.check_term().await,
+                };
+            if !is_answered {
+                self.check_learners().await;
             }
             self.view
                 .send_modify(|it| it.tried_at = Some(Instant::now()));
@@ -180,7 +197,8 @@ impl Lease {
         let _ = timeout(patience, view.changed()).await;
     }
 
-    async fn renew(&self) {
+    /// Returns whether the cluster has answered.
+    async fn renew(&self) -> bool {
         match call(&self.sessions, &GroupRequest::Renew(self.me.clone())).await {
             Ok(GroupAnswer::Lease(state)) => self.change(|view| self.take(view, &state)),
             Ok(GroupAnswer::Refused(refusal)) => self.change(|view| {
@@ -189,17 +207,47 @@ impl Lease {
                     self.warn_of(refusal);
                 }
             }),
-            _ => {}
+            _ => return false,
         }
+        true
     }
 
-    async fn check_term(&self) {
-        if let Some(term) = self.term()
-            && let Ok(GroupAnswer::Term(present)) =
-                read(&self.sessions, &GroupRequest::ShowTerm).await
-            && present > term
+    /// Returns whether the cluster has answered.
+    async fn check_term(&self) -> bool {
+        let term = self.term();
+        let answer = read(&self.sessions, &GroupRequest::ShowTerm).await;
+        if let (Some(term), Ok(GroupAnswer::Term(present))) = (term, &answer)
+            && *present > term
         {
             self.on_deposed(term);
+        }
+        answer.is_ok()
+    }
+
+    async fn check_learners(&self) {
+        let read = Box::pin(newest_offset(self.sessions.client(), false));
+        let is_served = timeout_at(self.sessions.deadline().into(), read)
+            .await
+            .is_ok();
+        let was_cut_off = self.is_cut_off();
+        self.view.send_modify(|view| {
+            let other = match &view.holder {
+                Holder::Other { address, .. } => Some(address),
+                _ => view.gateways.iter().find(|it| **it != self.address),
+            };
+            view.substitute = other.filter(|_| !is_served).cloned();
+        });
+        match &self.view.borrow().substitute {
+            Some(other) if !was_cut_off => {
+                warn!(
+                    "this gateway cannot reach the cluster, so it sends Kafka's clients to {other}"
+                );
+            }
+            None if was_cut_off => {
+                info!("this gateway reaches the cluster again");
+                self.wake.notify_one();
+            }
+            _ => {}
         }
     }
 

@@ -1,18 +1,23 @@
 //! What the requests and answers of one connection take from the gateway's budget.
 //!
-//! Frames and records for consumers stay within half of it. The other half is for unpacking frames
-//! that have arrived, so requests that wait for memory cannot block those that would free it.
+//! A frame is read only within half of it. The other half is for unpacking frames that have arrived, so
+//! requests that wait for memory cannot block those that would free it. Records for consumers take at
+//! most a quarter, so slow consumers leave room for frames, and heavy producers leave room for records.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::budget::Account;
+use crate::budget::{Account, FREE_BYTES, bytes_max};
 use crate::peer::Peer;
 
 /// The budget has no queue.
 pub(super) const RETRY_EVERY: Duration = Duration::from_millis(10);
+
+/// What the answers of all consumers hold, beyond the free bytes of each.
+static RECORD_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Clone)]
 pub(super) struct Memory(Arc<Mutex<Held>>);
@@ -27,6 +32,9 @@ pub(super) struct Charge {
     memory: Memory,
     bytes: usize,
 }
+
+/// The charge of an answer with records.
+pub(super) struct RecordCharge(pub Charge);
 
 #[derive(Clone, Copy)]
 pub(super) enum Within {
@@ -89,6 +97,32 @@ impl Charge {
             sleep(RETRY_EVERY).await;
         }
         true
+    }
+}
+
+impl RecordCharge {
+    /// As for [`Charge::try_cover`].
+    #[must_use]
+    pub fn try_cover(&mut self, bytes: usize) -> bool {
+        let more = bytes
+            .saturating_sub(FREE_BYTES)
+            .saturating_sub(self.counted());
+        let fits = more == 0 || RECORD_BYTES.load(Relaxed) + more <= bytes_max() / 4;
+        let is_covered = fits && self.0.try_cover(bytes, Within::Whole);
+        if is_covered && more > 0 {
+            RECORD_BYTES.fetch_add(more, Relaxed);
+        }
+        is_covered
+    }
+
+    fn counted(&self) -> usize {
+        self.0.bytes.saturating_sub(FREE_BYTES)
+    }
+}
+
+impl Drop for RecordCharge {
+    fn drop(&mut self) {
+        RECORD_BYTES.fetch_sub(self.counted(), Relaxed);
     }
 }
 

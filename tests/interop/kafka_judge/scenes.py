@@ -8,6 +8,7 @@ from random import Random
 from faults import LIES
 
 from .history import Acked, CommitEnded, Failed, Restored, SawCommit, SawLeader
+from .library import METADATA_MS
 from .plan import KAFKA_PYTHON, LIBRDKAFKA
 from .stage import JUDGE, Stage
 from .systems import NODES, Twostep
@@ -82,6 +83,8 @@ def stop_gateway(stage: Stage, random: Random) -> None:
     if len(stage.system.gateways) > 1 and random.random() < 0.5:
         stage.settle()
     stage.system.start_gateways(gateway)
+    # The manual asks for this, because clients may have dropped the gateway from their brokers.
+    stage.pause(1.5 * METADATA_MS / 1000)
 
 
 def pause_gateway(stage: Stage, random: Random) -> None:

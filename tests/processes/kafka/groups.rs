@@ -4,6 +4,7 @@ use rustix::process::Signal;
 
 use super::wire::{Body, PLAIN, Wire};
 use super::{Gateway, ORDER};
+use crate::order::executed;
 use crate::order_http::request;
 use crate::support::{Testnet, eventually};
 
@@ -111,6 +112,33 @@ fn a_group_is_a_named_consumer_that_may_stand_at_any_offset() {
     );
     assert_eq!((delete(&mut wire), committed(&mut wire).0), (0, -1));
     assert!(listed().0.is_null());
+}
+
+#[test]
+fn waiting_commits_merge_into_the_newest_and_none_outlives_its_connection() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "");
+    let mut wire = gateway.connect();
+    wire.produce(PLAIN, &["x"; 200]);
+    wire.values_from(0);
+    let before = executed(&testnet, 0);
+    for offset in 1..=200 {
+        send_commit(&mut wire, "g", &nobody(), offset);
+    }
+    (0..200).for_each(|_| assert_eq!(wire.answer().partition().i16(), 0));
+    assert_eq!(committed(&mut wire).0, 200);
+    assert!(executed(&testnet, 0) < before + 100);
+
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    let mut abandoned = gateway.connect();
+    for (group, offset) in [("other", 1), ("g", 5)] {
+        send_commit(&mut abandoned, group, &nobody(), offset);
+    }
+    assert!(abandoned.hang_up().is_closed());
+    send_commit(&mut wire, "g", &nobody(), 9);
+    (2..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    assert_eq!(wire.answer().partition().i16(), 0);
+    assert_eq!(committed(&mut wire).0, 9);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Producers and consumers.
 
+use std::collections::BTreeSet;
+
 use rustix::process::Signal;
 
 use super::wire::{PLAIN, PRODUCE, produce};
@@ -9,6 +11,7 @@ use crate::order_http::{append, request};
 use crate::support::{Testnet, base_port, eventually, run, twostep};
 
 const OUT_OF_RANGE: i16 = 1;
+const NOT_LEADER: i16 = 6;
 const TIMED_OUT: i16 = 7;
 const TOO_LARGE: i16 = 10;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
@@ -107,6 +110,79 @@ fn without_a_quorum_batches_time_out_and_consumers_still_read() {
         assert_eq!(wire.produce((id, 0, sequence), &[value]).0, 0);
     }
     assert_eq!(gateway.connect().values_from(0).concat(), "abc");
+}
+
+#[test]
+fn a_batch_that_arrives_after_a_failure_neither_sees_a_gap_nor_creates_the_id_above_it() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let (folder, keys) = keygen(&testnet);
+    let grant = |testnet: &Testnet, quota| {
+        administer(testnet, 0, &format!("clients add {keys} --quota {quota}")).ok();
+    };
+    grant(&testnet, 1000);
+    let gateway = Gateway::of(&mut testnet, &folder, "--timeout 2s");
+    let (mut known, mut unknown) = (gateway.connect(), gateway.connect());
+    let large = "a".repeat(1000);
+    assert_eq!(known.produce((7, 0, 0), &[&large]), (0, 0));
+    assert_eq!(known.produce((7, 0, 1), &["b"]).0, NOT_ENOUGH_REPLICAS);
+    grant(&testnet, 1_000_000);
+    assert_eq!(known.produce((7, 0, 2), &["c"]).0, NOT_ENOUGH_REPLICAS);
+
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    assert_ne!(unknown.produce((8, 0, 5), &["x"]).0, 0);
+    (2..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    assert_eq!(unknown.produce((8, 0, 6), &["y"]).0, NOT_ENOUGH_REPLICAS);
+
+    for (wire, id, first, values) in [
+        (&mut known, 7, 1, ["b", "c"]),
+        (&mut unknown, 8, 5, ["x", "y"]),
+    ] {
+        for (sequence, value) in (first..).zip(values) {
+            eventually("it is appended", || {
+                (wire.produce((id, 0, sequence), &[value]).0 == 0).then_some(())
+            });
+        }
+    }
+    assert_eq!(known.values_from(1).concat(), "bcxy");
+    assert_eq!(known.produce((7, 0, 9), &["gap"]).0, OUT_OF_ORDER);
+}
+
+#[test]
+fn a_gateway_that_cannot_read_sends_its_clients_to_another() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, "--timeout 1s"));
+    let mut wire = first.connect();
+    eventually("it knows both", || {
+        (wire.brokers().0.len() == 2).then_some(())
+    });
+    assert_eq!((wire.brokers().1, wire.fetch(0).error), (first.port, 0));
+    (0..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    first.wait_log("cannot reach the cluster");
+    assert_eq!(wire.brokers().1, second.port);
+    assert_eq!(wire.fetch(0).error, NOT_LEADER);
+    assert_eq!(wire.produce(PLAIN, &["a"]).0, NOT_LEADER);
+    (0..2).for_each(|node| testnet.signal(node, Signal::CONT));
+    first.wait_log("reaches the cluster again");
+    assert_eq!((wire.brokers().1, wire.fetch(0).error), (first.port, 0));
+}
+
+#[test]
+fn the_earliest_offset_can_be_fetched_while_the_retention_moves() {
+    let mut testnet = Testnet::running(4, ORDER);
+    administer(&testnet, 0, "set retention=1MiB --yes").ok();
+    let gateway = Gateway::start(&mut testnet, "");
+    let (mut wire, value) = (gateway.connect(), "x".repeat(50_000));
+    let mut fetched = BTreeSet::new();
+    eventually("three beginnings were fetched", || {
+        let (_, offset) = wire.produce(PLAIN, &[&value, "last"]);
+        wire.values_from(offset);
+        let (earliest, _) = wire.offset_at(-2);
+        match gateway.connect().fetch(earliest).error {
+            0 => drop(fetched.insert(earliest)),
+            _ => assert_ne!(wire.offset_at(-2).0, earliest),
+        }
+        (fetched.len() == 3).then_some(())
+    });
 }
 
 #[test]

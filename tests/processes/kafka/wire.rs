@@ -175,6 +175,12 @@ impl Wire {
         self.send(api, version, body).answer()
     }
 
+    /// Ends its own side of the connection.
+    pub fn hang_up(&mut self) -> &mut Wire {
+        self.stream.shutdown(std::net::Shutdown::Write).unwrap();
+        self
+    }
+
     pub fn is_closed(&mut self) -> bool {
         let read = self.stream.read(&mut [0]).map_err(|it| it.kind());
         matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset))

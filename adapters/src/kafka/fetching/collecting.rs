@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::landmarks::Run;
 use super::reader::Reader;
 use crate::kafka::broker::Broker;
-use crate::kafka::memory::{Charge, RETRY_EVERY, Within};
+use crate::kafka::memory::{Charge, RETRY_EVERY, RecordCharge};
 use crate::kafka::records::{BatchWriter, Stamp};
 use crate::order::{Piece, Place};
 use crate::peer::{HeldSlot, Peer, find_slot};
@@ -30,7 +30,7 @@ pub(super) struct Wish {
 
 /// The memory of an answer, until that has left.
 pub(in crate::kafka) struct Room {
-    charge: Charge,
+    charge: RecordCharge,
     overdraft: Option<HeldSlot>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Collector<'a> {
             wish,
             writer: BatchWriter::default(),
             room: Room {
-                charge,
+                charge: RecordCharge(charge),
                 overdraft: None,
             },
             runs: Vec::new(),
@@ -110,7 +110,7 @@ impl<'a> Collector<'a> {
             let fits = |bytes: usize| {
                 // Steps spare the budget an update for each record.
                 let step = bytes.next_multiple_of(4 << 10);
-                if (is_first || bytes <= bytes_max) && charge.try_cover(step, Within::Half) {
+                if (is_first || bytes <= bytes_max) && charge.try_cover(step) {
                     return true;
                 }
                 if is_first {

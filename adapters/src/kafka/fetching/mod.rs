@@ -83,6 +83,9 @@ impl Fetches {
             for partition in topic.partitions {
                 let fetched = async {
                     finder.check(&topic.topic, partition.partition)?;
+                    if broker.lease.is_cut_off() {
+                        return Err(UNDECIDED);
+                    }
                     let offset = partition.fetch_offset.try_into();
                     let wish = Wish {
                         offset: offset.map_err(|_| ResponseError::OffsetOutOfRange)?,

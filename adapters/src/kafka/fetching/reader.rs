@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use twostep_engine::__private::streams::{Entry, check_kept, is_at_end};
+use twostep_engine::FollowError;
 
 use super::offsets::{Position, error_of};
 use crate::kafka::broker::Broker;
@@ -30,10 +31,18 @@ impl<'a> Reader<'a> {
                 .await
                 .map_err(error_of)?,
         };
-        let kept = check_kept(client, found.cursor(client)).await;
-        let place = match is_at_end(kept.map_err(error_of)?) {
-            true => Place::behind(found.0),
-            false => found,
+        let place = match check_kept(client, found.cursor(client)).await {
+            Ok(kept) if is_at_end(kept) => Place::behind(found.0),
+            Ok(_) => found,
+            // Learners serve expired decrees for another second, but only from the end of a decree on.
+            Err(gone @ FollowError::Gone(_)) => {
+                let beginning = offsets.beginning(client).await.map_err(error_of)?;
+                if beginning.offset != offset {
+                    return Err(error_of(gone));
+                }
+                beginning.place
+            }
+            Err(error) => return Err(error_of(error)),
         };
         Ok(Reader {
             broker,

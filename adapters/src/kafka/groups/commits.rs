@@ -27,15 +27,18 @@ use crate::order::Place;
 /// From this version on, the answer has an error for the whole group.
 const GROUP_ERRORS_SINCE: i16 = 2;
 
-pub(in crate::kafka) async fn commit(broker: &Broker, request: &Request) -> Result<Answer, Close> {
-    let asked = request.decode::<OffsetCommitRequest>()?;
+/// Returns the response, and its first error.
+pub(super) async fn commit(
+    broker: &Broker,
+    asked: &OffsetCommitRequest,
+) -> (OffsetCommitResponse, Option<ResponseError>) {
     let mut finder = broker.finder();
     let mut topics = Vec::new();
     for topic in &asked.topics {
         let mut partitions = Vec::new();
         for partition in &topic.partitions {
             let stored = match finder.check(&topic.name, partition.partition_index) {
-                Ok(()) => store(broker, &asked, partition).await,
+                Ok(()) => store(broker, asked, partition).await,
                 refused => refused,
             };
             let answer = OffsetCommitResponsePartition::default()
@@ -52,7 +55,7 @@ pub(in crate::kafka) async fn commit(broker: &Broker, request: &Request) -> Resu
             .flat_map(|it| &it.partitions)
             .map(|it| it.error_code),
     );
-    Ok(request.answer(&OffsetCommitResponse::default().with_topics(topics), error))
+    (OffsetCommitResponse::default().with_topics(topics), error)
 }
 
 /// The cluster has the offsets, so any gateway can answer.
@@ -62,7 +65,11 @@ pub(in crate::kafka) async fn committed(
 ) -> Result<Answer, Close> {
     let asked = request.decode::<OffsetFetchRequest>()?;
     let stored = stored_position(broker, &asked.group_id).await;
-    let of_group = stored.as_ref().err().copied();
+    // Older Java clients throw the first error out of `poll`, and retry after the second.
+    let of_group = stored.as_ref().err().map(|error| match error {
+        ResponseError::CoordinatorNotAvailable => ResponseError::CoordinatorLoadInProgress,
+        error => *error,
+    });
     let mut position = stored.unwrap_or_default();
     let all = position.as_ref().map(|_| {
         let topic = OffsetFetchRequestTopic::default().with_name(TopicName(text(&broker.topic)));

@@ -102,7 +102,11 @@ pub(in crate::kafka) async fn sync(
         replied(reply).await
     };
     let synced = synced.await;
-    let error = synced.as_ref().err().copied();
+    // Java's client does not expect the first error here.
+    let error = synced.as_ref().err().map(|error| match error {
+        ResponseError::CoordinatorLoadInProgress => ResponseError::CoordinatorNotAvailable,
+        error => *error,
+    });
     let mut response = SyncGroupResponse::default().with_error_code(code(error));
     if let Ok(Success::Assigned(assignment)) = synced {
         response.assignment = assignment;

@@ -43,6 +43,11 @@ impl Failure {
         Failure::new(ResponseError::NotLeaderOrFollower, "this gateway stops")
     }
 
+    pub fn cut_off() -> Failure {
+        let why = "this gateway cannot reach the cluster";
+        Failure::new(ResponseError::NotLeaderOrFollower, why)
+    }
+
     /// Whether clients send the batch again.
     pub fn is_retriable(&self) -> bool {
         matches!(
@@ -64,7 +69,7 @@ impl From<Flaw> for Failure {
             Flaw::Malformed(why) => (ResponseError::InvalidRecord, why),
             Flaw::TooLarge => (
                 ResponseError::MessageTooLarge,
-                "the batch has more than 65,536 records, or exceeds the cluster's request_bytes_max after decompression, with 25 bytes for each record",
+                "the batch has more than 65,532 records, or exceeds the cluster's request_bytes_max after decompression, with 25 bytes for each record",
             ),
             Flaw::Transactional => (
                 ResponseError::TransactionalIdAuthorizationFailed,

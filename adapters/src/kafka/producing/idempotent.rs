@@ -3,7 +3,7 @@
 //! | when | the gateway |
 //! |---|---|
 //! | a batch arrives, and the connection knows the generation of its id | appends it at once, through the sequencer |
-//! | its turn comes, and it is fenced, or its generation is unknown | joins the id, and appends it |
+//! | its turn comes, and it is fenced, or its generation is unknown | joins the id, and appends it, unless an earlier batch will come again |
 //! | its turn comes, and it has met a gap | fails it like the batch before it. If that one has not failed, the gateway tries again |
 //!
 //! So a client sees a gap only if it has made one. It would raise its epoch, and could append a batch twice.
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use twostep_engine::__private::producers::{Form, Generation, NamedAppend, Names, Produced};
 use twostep_engine::__private::records::Content;
 use twostep_engine::ProducerError;
@@ -35,6 +35,8 @@ const JOINS_MAX: usize = 3;
 pub(super) struct Ids<'a> {
     order: &'a Order,
     known: Mutex<HashMap<u64, Known>>,
+    /// It outlasts what is known of an id, because a later batch must not create that anew.
+    failed: Mutex<HashMap<u64, Failed>>,
 }
 
 #[derive(Clone, Copy)]
@@ -43,22 +45,19 @@ struct Known {
     generation: Generation,
     /// The id's next sequence is at least this.
     next: u64,
-    /// The last batch that has failed for a reason of its own, unless a later one has succeeded.
-    failed: Option<Failed>,
 }
 
+/// The first batch of an id that has failed, until it or a later one succeeds.
 #[derive(Clone, Copy)]
 struct Failed {
+    identity: Identity,
     is_retriable: bool,
-    /// When its turn ended.
-    at: Instant,
 }
 
 struct Batch<'a> {
     identity: Identity,
     name: &'a str,
     content: &'a Content<'a>,
-    arrived: Instant,
     patience: Duration,
 }
 
@@ -77,6 +76,7 @@ impl<'a> Ids<'a> {
         Ids {
             order,
             known: Mutex::default(),
+            failed: Mutex::default(),
         }
     }
 
@@ -97,7 +97,6 @@ impl<'a> Ids<'a> {
             epoch,
             generation: opened.generation,
             next: opened.next,
-            failed: None,
         };
         known.insert(id, joined);
         Ok(())
@@ -110,7 +109,6 @@ impl<'a> Ids<'a> {
         records: Result<Unpacked, Failure>,
         (turn, patience): (&mut Turn<T>, Duration),
     ) -> Outcome {
-        let arrived = Instant::now();
         let outcome = async {
             let (records, name) = (records?, name_of(identity.id));
             let mut content = Content::default();
@@ -124,7 +122,6 @@ impl<'a> Ids<'a> {
                 identity,
                 name: &name,
                 content: &content,
-                arrived,
                 patience,
             };
             let early = match self.try_early(&batch, turn).await {
@@ -137,12 +134,8 @@ impl<'a> Ids<'a> {
         };
         let outcome = outcome.await;
         turn.wait().await;
-        self.note(identity, arrived, &outcome);
+        self.note(identity, &outcome);
         outcome
-    }
-
-    pub fn has_joined(&self, identity: Identity) -> bool {
-        self.get(identity).is_some()
     }
 
     /// It waits for missing batches only until its turn.
@@ -161,11 +154,12 @@ impl<'a> Ids<'a> {
 
     /// All earlier requests of the connection have their answers, and no try of this batch has run.
     async fn settle(&self, batch: &Batch<'_>, early: &Tried) -> Outcome {
-        let earlier = self.get(batch.identity).and_then(|it| it.failed);
-        let earlier = earlier.filter(|it| batch.arrived <= it.at);
-        let gap = || match earlier {
-            Some(it) if it.is_retriable => Failure::not_now("the batch before this one has failed"),
-            _ => Failure::out_of_order(),
+        let earlier = locked(&self.failed).get(&batch.identity.id).copied();
+        let earlier = earlier.filter(|it| precedes(it.identity, batch.identity));
+        let comes_again = earlier.is_some_and(|it| it.is_retriable);
+        let gap = || match comes_again {
+            true => Failure::not_now("the batch before this one has failed"),
+            false => Failure::out_of_order(),
         };
         if matches!(early, Tried::Gap) && earlier.is_some() {
             return Err(gap());
@@ -173,7 +167,11 @@ impl<'a> Ids<'a> {
         // The batch before it may be in flight at another gateway, unless it has failed here.
         let wait = earlier.map_or(batch.patience / 2, |_| Duration::ZERO);
         for _ in 0..JOINS_MAX {
-            if !self.has_joined(batch.identity) {
+            if self.get(batch.identity).is_none() {
+                if comes_again {
+                    // The join could create a forgotten id above the failed batch.
+                    return Err(gap());
+                }
                 self.join(batch.identity)
                     .await
                     .map_err(|error| match error {
@@ -227,23 +225,23 @@ impl<'a> Ids<'a> {
         }
     }
 
-    /// Only batches that have arrived before a failure share it, so a lasting gap is reported as one.
-    fn note(&self, identity: Identity, arrived: Instant, outcome: &Outcome) {
-        let mut all = self.known();
-        let Some(known) = all
-            .get_mut(&identity.id)
-            .filter(|it| it.epoch == identity.epoch)
-        else {
-            return;
-        };
+    /// A client may send later batches long after a failure, because it retries only when all have their answers.
+    fn note(&self, identity: Identity, outcome: &Outcome) {
+        let mut all = locked(&self.failed);
+        let before = all.get(&identity.id).map(|it| it.identity);
         match outcome {
-            Ok(_) => known.failed = None,
-            Err(_) if known.failed.is_some_and(|it| arrived <= it.at) => {}
+            Ok(_) if before.is_some_and(|it| precedes(identity, it)) => {}
+            Ok(_) => drop(all.remove(&identity.id)),
+            Err(_) if before.is_some_and(|it| precedes(it, identity)) => {}
             Err(failure) => {
-                known.failed = Some(Failed {
+                if all.len() >= KNOWN_MAX && before.is_none() {
+                    all.clear();
+                }
+                let failed = Failed {
+                    identity,
                     is_retriable: failure.is_retriable(),
-                    at: Instant::now(),
-                });
+                };
+                all.insert(identity.id, failed);
             }
         }
     }
@@ -254,8 +252,18 @@ impl<'a> Ids<'a> {
     }
 
     fn known(&self) -> MutexGuard<'_, HashMap<u64, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.known)
     }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Both batches are of one id.
+fn precedes(one: Identity, other: Identity) -> bool {
+    let distance = u64::from(other.sequence.wrapping_sub(one.sequence)) % WRAPS_AT;
+    one.epoch == other.epoch && (1..WRAPS_AT / 2).contains(&distance)
 }
 
 fn name_of(id: u64) -> String {

@@ -144,20 +144,13 @@ impl<'a> Producers<'a> {
         mut produce: Produce,
         turn: &mut Turn<T>,
     ) -> Produced {
-        let mut then = Ok(());
         if let Some(ours) = produce.ours {
             let began = Instant::now();
             let count = ours.records.as_ref().map_or(0, Unpacked::count);
             let timing = (turn, produce.patience);
             let outcome = match (ours.identity, ours.records) {
                 (Some(identity), records) => {
-                    let outcome = Box::pin(self.ids.append(identity, records, timing)).await;
-                    let comes_again = outcome.as_ref().is_err_and(Failure::is_retriable);
-                    if comes_again && !self.ids.has_joined(identity) {
-                        // The next batch could create a forgotten id above this one.
-                        then = Err(Close::Quietly);
-                    }
-                    outcome
+                    Box::pin(self.ids.append(identity, records, timing)).await
                 }
                 (None, Ok(records)) => {
                     Box::pin(
@@ -175,12 +168,13 @@ impl<'a> Producers<'a> {
         let topics = produce.response.responses.iter();
         let partitions = topics.flat_map(|it| &it.partition_responses);
         let error = first_error(partitions.map(|it| it.error_code));
-        if let Some(error) = error.filter(|_| !produce.is_answered) {
+        let then = match error.filter(|_| !produce.is_answered) {
             // As in Kafka, this is the only sign that such a producer gets.
-            then = Err(Close::Because(format!(
+            Some(error) => Err(Close::Because(format!(
                 "its batch with acks=0 failed with {error:?}"
-            )));
-        }
+            ))),
+            None => Ok(()),
+        };
         Produced {
             answer: request.answer(&produce.response, error),
             is_answered: produce.is_answered,
@@ -216,6 +210,9 @@ impl<'a> Producers<'a> {
         let identity = batch.as_ref().ok().and_then(|it| it.identity);
         let records = async {
             let batch = batch?;
+            if self.broker.lease.is_cut_off() {
+                return Err(Failure::cut_off());
+            }
             let bytes_max = self.broker.client().request_bytes_max();
             let records = batch.unpack(bytes_max)?;
             let needed = bytes + COPIES * records.bytes_max();
