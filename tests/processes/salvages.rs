@@ -8,7 +8,7 @@ use crate::lasting::{files, flip};
 use crate::members::change;
 use crate::order::SMALL;
 use crate::producer_command::{RESUME, append, assert_fails, numbers, order};
-use crate::support::{Ended, Testnet, base_port, run, twostep};
+use crate::support::{Ended, Testnet, base_port, eventually, run, twostep};
 
 const ORDERING: &str = "--state-machine null --order-bytes 0";
 
@@ -187,6 +187,37 @@ fn a_check_misses_no_file_and_a_partial_restore_names_its_losses() {
     let (new, said) = restore(&old, "saved-0 saved-1 --partial");
     assert!(!said.contains("LACKS"), "{said}");
     assert_eq!(order(&new), numbers(0..6));
+}
+
+#[test]
+fn the_backup_of_a_node_that_lagged_beyond_the_retention_makes_no_gap() {
+    let mut old = Testnet::running(4, ORDERING);
+    append(&old.client(0), "", numbers(0..3)).ok();
+    let decree = within(&old, "cluster snapshot --cluster admin-0").stdout;
+    within(
+        &old,
+        &format!("backup early --dir node-0 --decree {decree}"),
+    )
+    .ok();
+    change(&old, "set retention=1MiB --yes");
+    let large = "x".repeat(300_000) + "\n";
+    for _ in 0..8 {
+        append(&old.client(0), "", &large).ok();
+    }
+    let mut tries = 0;
+    let late = eventually("the order begins later", || {
+        tries += 1;
+        let decree = within(&old, "cluster snapshot --cluster admin-0").stdout;
+        let made = within(
+            &old,
+            &format!("backup late-{tries} --dir node-1 --decree {decree}"),
+        );
+        (!made.ok().stderr.contains("order from decree 1 ")).then(|| format!("late-{tries}"))
+    });
+    (0..4).for_each(|node| old.kill(node));
+    let (new, said) = restore(&old, &format!("early {late}"));
+    assert!(!said.contains("LACKS"), "{said}");
+    assert!(order(&new).ends_with(&large));
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::execution::table_frame::{self, TableFrame};
 use crate::execution::usage::UsageTable;
 use crate::message::part::Part;
 use crate::serialization::malformed_frame;
-use crate::types::{ClientId, SessionId, Timestamp};
+use crate::types::{ClientId, Decree, SessionId, Timestamp};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Of one client. All clients together may have twice as many, and twice the bytes.
@@ -125,6 +125,11 @@ impl OpenTransactions {
             retention: VecDeque::new(),
             tables: VecDeque::new(),
         }
+    }
+
+    /// Of the image that it has taken.
+    pub(crate) fn expired_decree(&self) -> Decree {
+        self.loaded_retention.expired_decree()
     }
 
     /// Takes the next frame of an image.

@@ -133,6 +133,11 @@ impl RetentionTable {
         }
     }
 
+    /// The last decree whose operations have expired. 0 if none has.
+    pub fn expired_decree(&self) -> Decree {
+        Decree(self.head.marks.expired.decree)
+    }
+
     /// The last decree that is beyond the retention, even if consumers still hold it. 0 if none is.
     pub fn last_outside(&self) -> u64 {
         let marks = &self.head.marks;

@@ -214,6 +214,12 @@ impl ImageReader<'_> {
         self.finish().map(|open| (time, open))
     }
 
+    /// The last decree whose operations have expired.
+    pub(crate) fn expired_decree(mut self) -> io::Result<Decree> {
+        self.time()?;
+        Ok(self.finish()?.expired_decree())
+    }
+
     /// Skips the rest of the state, and reads what follows it.
     pub(crate) fn finish(mut self) -> io::Result<OpenTransactions> {
         let mut frame = Vec::new();

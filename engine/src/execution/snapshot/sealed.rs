@@ -18,7 +18,7 @@ use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::session::SessionReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
 use crate::message::Snapshot;
-use crate::types::Timestamp;
+use crate::types::{Decree, Timestamp};
 
 /// A snapshot with a valid certificate. Its chunks are checked while they are read, and stay
 /// readable if the node removes their file.
@@ -98,6 +98,12 @@ impl SealedSnapshot {
     /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
     pub fn load_state(self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
         self.load_state_and_tables(machine).map(|(time, _)| time)
+    }
+
+    /// The last decree whose operations have expired. This reads the whole state.
+    pub(crate) fn expired_decree(mut self) -> io::Result<Decree> {
+        let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
+        ImageReader::new(&mut self.chunks, session_bytes_max).expired_decree()
     }
 
     pub(crate) fn load_state_and_tables(

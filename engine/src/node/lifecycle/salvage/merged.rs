@@ -28,7 +28,7 @@ use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::NodeOptions;
-use crate::types::Digest;
+use crate::types::{Decree, Digest};
 
 /// What becomes of the clients of the old cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub struct Salvage {
     pub sources: Vec<Source>,
     /// The source of the state.
     base: usize,
+    /// It leaves out each order that ends before this decree.
+    expired_gap: u64,
     pub tail: Settlement,
     record: Option<MachineRecord>,
 }
@@ -105,6 +107,7 @@ impl Salvage {
         };
         let record = longest_retention(&sources);
         Ok(Salvage {
+            expired_gap: expired_gap(&sources[base], &held),
             sources,
             base,
             tail,
@@ -131,6 +134,11 @@ impl Salvage {
 
     fn orders(&self) -> Vec<PathBuf> {
         let mut sources = Vec::from_iter(self.sources.iter().filter(|it| it.had_order));
+        sources.retain(|it| {
+            it.held
+                .last()
+                .is_none_or(|last| last.end > self.expired_gap)
+        });
         // A copy prefers the first one. A backup with a gap verifies, whatever it has before that gap.
         sources.sort_by_cached_key(|source| {
             let has_gaps = source.order.as_ref().map(|it| !it.gaps.is_empty());
@@ -340,4 +348,19 @@ fn longest_retention(sources: &[Source]) -> Option<MachineRecord> {
         one
     });
     longest.map(|profile| MachineRecord::new(profile, None))
+}
+
+/// The order of a node that lagged may end long before the others begin. Returns the first decree of the last gap,
+/// if the certified snapshot says that all of it has expired. Otherwise it returns 0.
+fn expired_gap(base: &Source, held: &RangeSet<u64>) -> u64 {
+    let end = base.start().decree.0 + 1;
+    let first = held.first().map_or(end, |it| it.start.min(end));
+    let Some(gap) = held.gaps(&(first..end)).last() else {
+        return 0;
+    };
+    let expired = base.sealed().ok().and_then(|it| it.expired_decree().ok());
+    match expired {
+        Some(Decree(expired)) if gap.end <= expired + 1 => gap.start,
+        _ => 0,
+    }
 }
