@@ -10,6 +10,7 @@
 #[cfg_attr(doc, doc = include_str!("../docs/records.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/gate.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/salvage.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/groups.md"))]
 #[cfg_attr(doc, doc = include_str!("../docs/tests.md"))]
 pub mod protocol {}
 

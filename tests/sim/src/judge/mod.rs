@@ -9,10 +9,11 @@
 //! ```
 //!
 //! A new guarantee is a variant of [`Guarantee`], a function in `RULES`, and a falsified history
-//! in `tests/`. `kept/` judges retention while a run lasts.
+//! in `tests/`. `kept/` judges retention while a run lasts, and `fencing.rs` leases, groups and ids.
 
 mod acknowledged;
 mod answer;
+pub(crate) mod fencing;
 mod history;
 pub(crate) mod kept;
 mod keys;

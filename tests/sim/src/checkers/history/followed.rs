@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::__private::groups::GroupRequest;
 use twostep_engine::__private::retention::RetentionRequest;
 use twostep_engine::execution::notes;
 use twostep_engine::message::batch::{Request, RequestKind};
@@ -91,6 +92,7 @@ impl HistoryChecker {
             match request.kind {
                 RequestKind::Admin if producer_request(&request).is_some() => continue,
                 RequestKind::Admin if RetentionRequest::parse(operation).is_some() => continue,
+                RequestKind::Admin if GroupRequest::parse(operation).is_some() => continue,
                 RequestKind::Admin => {
                     self.administer(client, operation, on_admin);
                     continue;

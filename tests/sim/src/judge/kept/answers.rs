@@ -91,6 +91,10 @@ impl Ledger {
                         answer: *answer,
                     })
             }
+            Request::Move { consumer, place } => {
+                self.commit(consumer, *place, None);
+                true
+            }
             Request::Delete {
                 consumer,
                 is_allowed,

@@ -29,6 +29,11 @@ pub(crate) enum Request {
         place: Place,
         answer: CommitAnswer,
     },
+    /// The commit of a group, which may name any place.
+    Move {
+        consumer: ConsumerName,
+        place: Place,
+    },
     Delete {
         consumer: ConsumerName,
         /// Whether its sender has that right.

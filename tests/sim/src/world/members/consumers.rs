@@ -7,6 +7,7 @@ use twostep_engine::types::ClientId;
 
 use crate::requests::client_name;
 use crate::world::World;
+use crate::world::retention::gateways::GROUPS;
 
 const DELETIONS_MAX: u32 = 30;
 
@@ -51,7 +52,7 @@ impl World<'_> {
         };
         let place = *own.random.pick(&[owner, owner, 0, own.hostile.place]);
         let request = match own.random.below(8) {
-            0..=3 if place == owner => RetentionRequest::Rewind {
+            0..=3 if place == owner && !GROUPS.contains(&&*id.name) => RetentionRequest::Rewind {
                 name: id.name,
                 place: Place {
                     decree: decree.saturating_sub(own.random.below(20)),

@@ -3,12 +3,14 @@
 //! | file | job |
 //! |---|---|
 //! | `users.rs` | admins, forgers, named consumers and a read-only client that appends |
+//! | `gateways.rs` | gateways for Kafka, with their leases, groups and ids |
 //! | `quotas.rs` | an admin who sets quotas, and their oracles |
 //! | `steps.rs` | an operator who sets wrong options and clocks |
 //! | `recording.rs` | tells the judge each decree and each answer |
 //! | `deletions.rs` | tells the judge each deletion, and asks it what must remain |
 
 mod deletions;
+pub(super) mod gateways;
 mod quotas;
 mod recording;
 mod steps;
@@ -20,6 +22,7 @@ use twostep_engine::__private::retention::RetentionRequest;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::types::NodeId;
 
+use self::gateways::Gateways;
 use self::quotas::Quotas;
 use self::steps::Step;
 use crate::client::retaining::RetentionReply;
@@ -37,6 +40,7 @@ const CONSUMERS_PER_MILLE: u64 = 50;
 pub(super) struct Retaining {
     pub ledger: Ledger,
     quotas: Quotas,
+    gateways: Gateways,
     random: Random,
     /// Draws the settings that only this version has.
     of_version_5: Random,
@@ -67,6 +71,7 @@ impl Retaining {
         Retaining {
             ledger: Ledger::default(),
             quotas: Quotas::new(seed),
+            gateways: Gateways::new(seed),
             random: Random::fork(seed, "agreed retention"),
             of_version_5: Random::fork(seed, "settings of version 5"),
             is_agreed: false,
@@ -97,6 +102,9 @@ impl Retaining {
         } else {
             CONSUMERS_PER_MILLE
         });
+        if drawn.has_consumers {
+            drawn.gateways.draw();
+        }
         // The bound on service over narrow links counts only the calls that commit.
         if random.chance(HOSTILE_PER_MILLE) && scenario.links.rate.is_none() {
             drawn.hostile = Some(clients.count);

@@ -11,6 +11,7 @@ use twostep_engine::message::admin::{AdminRequest, Change};
 use twostep_engine::message::batch::RequestKind;
 use twostep_engine::types::{ClientId, Decree};
 
+use super::gateways::is_of_gateway;
 use crate::checkers::history::Execution;
 use crate::checkers::{Finding, Property, found};
 use crate::client::retaining::RetentionReply;
@@ -106,9 +107,11 @@ impl World<'_> {
                 _ => {}
             }
         }
-        let Some(request) = RetentionRequest::parse(one.request.operation) else {
+        let operation = one.request.operation;
+        let request = RetentionRequest::parse(operation);
+        if request.is_none() && !is_of_gateway(operation) {
             return Ok(None);
-        };
+        }
         let (session, seq) = (one.request.session, one.request.seq);
         let bytes = execution
             .replies
@@ -123,8 +126,12 @@ impl World<'_> {
             decree,
             session,
             seq,
-            bytes,
+            bytes: bytes.clone(),
         });
+        let Some(request) = request else {
+            let sender = (one.client, execution.decree.note.time);
+            return self.judge_gateway_call(sender, operation, &bytes);
+        };
         match answer
             .as_ref()
             .and_then(|answer| self.translate(one.client, &request, answer))
@@ -280,7 +287,7 @@ fn setting_of(setting: RetentionSetting) -> Setting {
     }
 }
 
-fn place_of(place: producers::Place) -> Place {
+pub(super) fn place_of(place: producers::Place) -> Place {
     Place {
         decree: place.decree,
         index: place.index,

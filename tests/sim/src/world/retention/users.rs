@@ -50,6 +50,7 @@ impl World<'_> {
         }
         self.draw_refused_appends();
         self.draw_quota();
+        self.draw_gateway_call();
         let own = &mut self.retaining;
         if !(own.is_agreed || own.has_consumers)
             || !Rule::AgreedRetention.holds_in(self.configuration.version())
