@@ -3,7 +3,6 @@
 import functools
 import json
 import os
-import statistics
 import sys
 from contextlib import ExitStack
 from dataclasses import replace
@@ -11,7 +10,7 @@ from dataclasses import replace
 import loads
 from brokers import Brokers, Shape, running
 from support import Cluster, eventually
-from tables import Rows, number
+from tables import Rows, number, read
 
 MANY_CLIENTS = "100 clients, one each"
 WITH_MACS = "twostep, `fab` with MACs"
@@ -26,6 +25,17 @@ SHAPES = {
     "100 producers, together 10,000 a second": Shape(81, producers=100, rate=100),
     "4 producers with 8,192 in flight, and 4 committing consumers": Shape(2048, producers=4, committing_consumers=4),
     MANY_CLIENTS: Shape(1, producers=100),
+}
+COLUMNS = ["appends a second", "p50 in ms", "p99 in ms"]
+# The loads that the README shows, each with the column that matters for it.
+HEADLINES = {
+    "one at a time": 1,
+    "20,000 a second": 2,
+    "100 producers, together 10,000 a second": 2,
+    "8,192 in flight": 0,
+    "8,192 of JSON, with LZ4": 0,
+    "4 producers with 8,192 in flight, and 4 committing consumers": 0,
+    MANY_CLIENTS: 0,
 }
 # Kafka is warm once no rate has beaten its best by this factor, for so many rounds in a row.
 GAIN, FLAT_ROUNDS = 1.05, 2
@@ -94,15 +104,13 @@ def figures() -> Rows:
     return one_round(warm_brokers())
 
 
-def summary(runs: list[Rows]) -> str:
-    """The medians, with a column for each system."""
+def summary(page: str) -> str:
+    """The medians of the headline figures, with a column for each system."""
+    rows = read(page, "kafka")
 
-    def cell(row: str) -> str:
-        rate, p50, p99 = (number(statistics.median(run[row][column] for run in runs)) for column in runs[0][row])
-        return f"{rate}; {p50}, {p99}"
+    def line(label: str, column: int) -> str:
+        cells = (number(rows[f"{system}; {label}"][column][0]) for system in ("twostep", "Kafka", "Kafka, flushed"))
+        return f"| {label} | {COLUMNS[column]} | {' | '.join(cells)} |"
 
-    def line(heading: str, ours: str, label: str) -> str:
-        return f"| {heading} | {' | '.join(cell(f'{system}; {label}') for system in (ours, 'Kafka', 'Kafka, flushed'))} |"
-
-    lines = [line(label, "twostep", label) for label in SHAPES] + [line("the same in mode `fab`, with MACs", WITH_MACS, MANY_CLIENTS)]
-    return "\n".join(["| load | twostep, synced | Kafka, not flushed | Kafka, flushed |", "|---|---|---|---|", *lines])
+    head = ["| load | figure | twostep, synced | Kafka, not flushed | Kafka, flushed |", "|---" * 5 + "|"]
+    return "\n".join([*head, *(line(label, column) for label, column in HEADLINES.items())])

@@ -72,7 +72,7 @@ def write(name: str, runs: list[Rows]) -> None:
     if name == "steps":
         replace(ROOT / "README.md", name, steps.summary(PAGE.read_text()))
     elif name == "kafka":
-        replace(ROOT / "README.md", name, kafka.summary(runs))
+        replace(ROOT / "README.md", name, kafka.summary(PAGE.read_text()))
         (ROOT / "docs/kafka.svg").write_text(chart.beside_kafka(PAGE.read_text()))
     elif name == "peers":
         (ROOT / "docs/peers.svg").write_text(chart.beside_peers(PAGE.read_text()))

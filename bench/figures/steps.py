@@ -36,15 +36,14 @@ def summary(page: str) -> str:
     """The median p50 with all nodes, from the tables of the page."""
     rows = read(page, "bft-smart") | read(page, "steps")
 
-    def line(heading: str, *systems: str) -> str:
-        cells = ("; ".join(number(rows[f"{system}; {ms} ms"][0][0]) for system in systems) for ms in SECONDS)
-        return f"| {' | '.join([heading, *cells])} |"
+    def line(system: str) -> str:
+        cells = (number(rows[f"{system}; {ms} ms"][0][0]) for ms in SECONDS)
+        return f"| {' | '.join([system, *cells])} |"
 
     return "\n".join(
         [
             f"| a lone call, p50 in ms | {' | '.join(f'{ms} ms one way' for ms in SECONDS)} |",
             "|---" * (len(SECONDS) + 1) + "|",
-            *(line(system, system) for system in ("BFT-SMaRt", "`fab`", "`lean`")),
-            line(f"`fab`; `lean`{TENTATIVE}", f"`fab`{TENTATIVE}", f"`lean`{TENTATIVE}"),
+            *map(line, ("BFT-SMaRt", "`fab`", "`lean`", f"`fab`{TENTATIVE}", f"`lean`{TENTATIVE}")),
         ]
     )
