@@ -300,7 +300,7 @@ fn a_wrong_start_names_its_cause_and_creates_nothing() {
 fn the_server_serves_kafka_beyond_the_first_address_of_loopback() {
     let _ports = NODE_PORTS.lock();
     let kafka = base_port(1);
-    let flags = format!("dev --order --for 120s --port 0 --listen 127.0.0.2 --kafka {kafka}");
+    let flags = format!("dev --order --for 120s --port 0 --bind 127.0.0.2 --kafka {kafka}");
     let (server, head) = start_and_read(twostep(&flags));
     assert!(
         head.contains(&format!("kcat -C -b 127.0.0.2:{kafka} -t order")),

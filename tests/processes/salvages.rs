@@ -199,7 +199,7 @@ fn the_backup_of_a_node_that_lagged_beyond_the_retention_makes_no_gap() {
         &format!("backup early --dir node-0 --decree {decree}"),
     )
     .ok();
-    change(&old, "set retention=1MiB --yes");
+    change(&old, "set retention=1MiB");
     let large = "x".repeat(300_000) + "\n";
     for _ in 0..8 {
         append(&old.client(0), "", &large).ok();

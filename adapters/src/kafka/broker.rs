@@ -5,10 +5,10 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use twostep_engine::Client;
 
-use super::fetching::Offsets;
-use super::groups::Coordinator;
+use super::coordinator::Coordinator;
 use super::lease::Lease;
 use super::metrics::KafkaMetrics;
+use super::offsets::Offsets;
 use crate::order::Order;
 
 pub(super) struct Broker {

@@ -10,8 +10,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::order::metrics::PortMetrics;
+
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KafkaMetrics {
+pub(super) struct KafkaMetrics {
     requests: Family<Request, Counter>,
     pub(super) connections: Gauge,
     pub(super) coordinator: Gauge,
@@ -38,8 +40,10 @@ impl KafkaMetrics {
         };
         self.requests.get_or_create(&request).inc();
     }
+}
 
-    pub fn register(&self, all: &mut Registry) {
+impl PortMetrics for KafkaMetrics {
+    fn register(&self, all: &mut Registry) {
         all.register(
             "kafka_requests",
             "Requests of Kafka's clients that have ended, by their API and their first error",

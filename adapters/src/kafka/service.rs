@@ -18,9 +18,11 @@ use super::address::Address;
 use super::api::Close;
 use super::broker::Broker;
 use super::connection::{self, Door};
-use super::fetching::Offsets;
-use super::groups::{self, Coordinator};
+use super::coordinator::Coordinator;
+use super::groups;
 use super::lease::Lease;
+use super::metrics::KafkaMetrics;
+use super::offsets::Offsets;
 use super::requirements;
 use super::tls::Tls;
 use crate::http_service::HttpService;
@@ -81,12 +83,14 @@ impl KafkaService {
             )
         };
         let order = http.and_then(HttpService::order).unwrap_or_else(own);
+        let metrics = KafkaMetrics::default();
+        order.metrics.add(metrics.clone());
         let broker = Arc::new(Broker {
             topic: options.topic,
             lease: Lease::new(Arc::clone(sessions), options.address),
             coordinator: Coordinator::default(),
             offsets: Offsets::default(),
-            metrics: order.metrics.kafka.get_or_init(Default::default).clone(),
+            metrics,
             order,
         });
         let port = Arc::new(Port {

@@ -28,7 +28,13 @@ pub(crate) struct Metrics {
     pub(super) streams: Gauge,
     pub streamed: Counter,
     #[cfg(feature = "kafka")]
-    pub kafka: std::sync::OnceLock<crate::kafka::metrics::KafkaMetrics>,
+    of_port: std::sync::OnceLock<Box<dyn PortMetrics>>,
+}
+
+/// The figures of another port of the gateway.
+#[cfg(feature = "kafka")]
+pub(crate) trait PortMetrics: std::fmt::Debug + Send + Sync + 'static {
+    fn register(&self, all: &mut Registry);
 }
 
 impl Default for Metrics {
@@ -40,12 +46,18 @@ impl Default for Metrics {
             streams: Gauge::default(),
             streamed: Counter::default(),
             #[cfg(feature = "kafka")]
-            kafka: std::sync::OnceLock::new(),
+            of_port: std::sync::OnceLock::new(),
         }
     }
 }
 
 impl Metrics {
+    /// It keeps the first port.
+    #[cfg(feature = "kafka")]
+    pub fn add(&self, port: impl PortMetrics) {
+        let _ = self.of_port.set(Box::new(port));
+    }
+
     pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
     /// Counts an answer that the gateway has sent.
@@ -130,8 +142,8 @@ impl Metrics {
             ConstGauge::new(resident_bytes() as f64),
         );
         #[cfg(feature = "kafka")]
-        if let Some(kafka) = self.kafka.get() {
-            kafka.register(&mut all);
+        if let Some(of_port) = self.of_port.get() {
+            of_port.register(&mut all);
         }
         prometheus_text::encode(&mut text, &all).expect("a string takes all text");
         text

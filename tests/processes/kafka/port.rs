@@ -169,7 +169,7 @@ fn a_start_that_cannot_work_says_what_to_change() {
     start(&format!("--kafka 127.0.0.1:0 {tls}")).refused("expected certificates in PEM format");
     let advice = "set request_bytes_max=2097152";
     start("--kafka 127.0.0.1:0").refused(&format!("`twostep cluster {advice}`"));
-    administer(&testnet, 0, advice).ok();
+    administer(&testnet, 0, &format!("{advice} --yes")).ok();
     let gateway = Gateway::start(&mut testnet, "");
     gateway.wait_log("`twostep cluster set operation_bytes_max=8388608`");
     assert_eq!(gateway.connect().produce(PLAIN, &vec!["t"; 50_000]), (0, 0));

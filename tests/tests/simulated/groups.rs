@@ -1,10 +1,11 @@
 //! Leases, groups and ids under load (`engine/docs/groups.md`). The oracle is `tests/sim/src/judge/fencing.rs`.
 
-use twostep_sim::__private::{ScenarioInLayout, judge_guarantees};
+use twostep_sim::__private::judge_guarantees;
 use twostep_sim::byzantine::nodes::ByzantineNodes;
 use twostep_sim::world::World;
 
-use crate::lan::{MODELS, SECOND, lan};
+use crate::lan::{MODELS, SECOND};
+use crate::members::{PLAN, calm};
 
 #[test]
 fn late_requests_of_gateways_change_nothing() {
@@ -16,7 +17,7 @@ fn late_requests_of_gateways_change_nothing() {
     ];
     for model in MODELS {
         let nodes = ByzantineNodes::new(Vec::new(), 1);
-        let mut world = ScenarioInLayout::by_topology(lan(model, 4, 1)).world(1, &nodes);
+        let mut world = calm(model, PLAN).world(1, &nodes);
         world.add_gateways_for_kafka();
         let has_all = |world: &World<'_>| wanted.iter().all(|it| world.reached.times(it) > 0);
         let is_reached = world.run(SECOND * 5, has_all).unwrap();

@@ -11,13 +11,13 @@ use twostep_sim::world::World;
 
 use crate::lan::{MODELS, SECOND, WITH_LIARS, lan};
 
-const PLAN: MembersPlan = MembersPlan {
+pub const PLAN: MembersPlan = MembersPlan {
     signatures: 2,
     hostile_requests: 10,
     flaw: None,
 };
 
-fn calm(model: FaultModel, plan: MembersPlan) -> ScenarioInLayout {
+pub fn calm(model: FaultModel, plan: MembersPlan) -> ScenarioInLayout {
     let mut scenario = lan(model, 4, 1);
     (scenario.scale, scenario.links.rate) = (None, None);
     scenario.execution_max_ns = 500_000;

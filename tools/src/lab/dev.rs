@@ -70,9 +70,9 @@ pub struct DevArgs {
     /// With --order: the address on which the gateway and the page listen. Use 0.0.0.0 in a container.
     /// Anyone who can reach it can append, and can kill nodes
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", requires = "order", conflicts_with_all = flags_of_load_test())]
-    listen: std::net::IpAddr,
+    bind: std::net::IpAddr,
     /// With --kafka: the address at which Kafka's clients reach the gateway. Set it behind a port mapping,
-    /// or for clients in other containers [default: that of --listen, and localhost in place of 0.0.0.0]
+    /// or for clients in other containers [default: that of --bind, and localhost in place of 0.0.0.0]
     #[arg(long, value_name = "HOST:PORT", requires = "kafka")]
     kafka_advertise: Option<String>,
     /// With --order: keep the cluster in this directory, and continue from it after a restart. The

@@ -7,10 +7,10 @@ use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::landmarks::Run;
 use super::reader::Reader;
 use crate::kafka::broker::Broker;
 use crate::kafka::memory::{Charge, RETRY_EVERY, RecordCharge};
+use crate::kafka::offsets::Run;
 use crate::kafka::records::{BatchWriter, Stamp};
 use crate::order::{Piece, Place};
 use crate::peer::{HeldSlot, Peer, find_slot};

@@ -9,10 +9,10 @@ use tokio::time::timeout_at;
 use twostep_engine::__private::streams::{decree_before, offset_after};
 use twostep_engine::{FollowError, Timestamp};
 
-use super::offsets::{UNDECIDED, error_of};
 use super::reader::Reader;
 use crate::kafka::api::{Answer, Close, Request, code, first_error};
 use crate::kafka::broker::Broker;
+use crate::kafka::offsets::{UNDECIDED, error_of};
 use crate::order::Place;
 
 const LATEST: i64 = -1;

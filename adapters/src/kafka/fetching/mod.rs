@@ -1,9 +1,7 @@
 //! Fetch and ListOffsets. Each connection keeps its reader between requests.
 
 mod collecting;
-mod landmarks;
 mod listing;
-mod offsets;
 mod reader;
 
 use std::future::pending;
@@ -21,12 +19,11 @@ use tokio::time::{timeout, timeout_at};
 
 use self::collecting::{Collector, Room, Wish};
 pub(super) use self::listing::list_offsets;
-pub(super) use self::offsets::Offsets;
-use self::offsets::UNDECIDED;
 use self::reader::Reader;
 use super::api::{Answer, Close, Request, code, first_error};
 use super::broker::Broker;
 use super::memory::Memory;
+use super::offsets::UNDECIDED;
 use crate::peer::Peer;
 
 /// After such a pause a connection drops its reader, so that the shared tail can stop.

@@ -6,8 +6,8 @@ use kafka_protocol::ResponseError;
 use twostep_engine::__private::streams::{Entry, check_kept, is_at_end};
 use twostep_engine::FollowError;
 
-use super::offsets::{Position, error_of};
 use crate::kafka::broker::Broker;
+use crate::kafka::offsets::{Position, error_of};
 use crate::order::{Piece, Place, Source};
 
 pub(super) struct Reader<'a> {

@@ -13,11 +13,12 @@ use kafka_protocol::messages::{
 };
 use twostep_engine::__private::groups::{Action, GroupAnswer, GroupRequest, read};
 
+use super::changes::{active_groups, change, enter, error_of, with_group};
 use super::commits::stored_position;
-use super::coordinator::{Waiter, active_groups, change, enter, error_of, with_group};
-use super::group::{Group, State};
 use crate::kafka::api::{Answer, Close, Request, code, first_error, text};
 use crate::kafka::broker::Broker;
+use crate::kafka::coordinator::Waiter;
+use crate::kafka::coordinator::group::{Group, State};
 
 /// How many groups of one request wait for the cluster at a time.
 const IN_FLIGHT_MAX: usize = 16;

@@ -19,7 +19,7 @@ use twostep_engine::__private::groups::{
 use twostep_engine::__private::producers::{self, is_valid_name};
 use twostep_engine::{Decree, FollowError, OffsetError};
 
-use super::coordinator::{change, enter, error_of};
+use super::changes::{change, enter, error_of};
 use crate::kafka::api::{Answer, Close, Request, code, first_error, text};
 use crate::kafka::broker::Broker;
 use crate::order::Place;

@@ -15,10 +15,10 @@ use tokio::sync::oneshot;
 use twostep_engine::__private::groups::Action;
 use twostep_engine::__private::producers::is_valid_name;
 
-use super::coordinator::{change, enter, with_group};
-use super::group::{ENTRY_BYTES, Join, MemberId, Profile, Reply, Success};
+use super::changes::{change, enter, with_group};
 use crate::kafka::api::{Answer, Close, Request, code, text};
 use crate::kafka::broker::Broker;
+use crate::kafka::coordinator::group::{ENTRY_BYTES, Join, MemberId, Profile, Reply, Success};
 
 /// From this version on, a client joins again with the id that it is given.
 const JOINS_TWICE_SINCE: i16 = 4;

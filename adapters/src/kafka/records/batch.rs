@@ -5,21 +5,12 @@ use twostep_engine::__private::order::BatchHead;
 use twostep_engine::__private::records::{Content, RECORDS_MAX};
 
 use super::codecs::Codec;
+use super::flaw::Flaw;
 use super::record::Record;
 use super::{CHECKED_FROM, COUNTED_FROM, HEADER_BYTES, MAGIC};
 
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
-
-/// Why the gateway refuses a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kafka) enum Flaw {
-    /// It is cut short, or its checksum is wrong.
-    Corrupt,
-    Malformed(&'static str),
-    TooLarge,
-    Transactional,
-}
 
 /// Where a batch belongs in the sequence of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::io::Read;
 use bytes::{Buf, Bytes};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-use super::batch::Flaw;
+use super::flaw::Flaw;
 
 const UNREADABLE: Flaw = Flaw::Malformed("the codec cannot decompress the records");
 /// Java's snappy begins so, and two versions follow. Then each block has its length before it.

@@ -11,13 +11,15 @@
 
 mod batch;
 mod codecs;
+mod flaw;
 mod record;
 #[cfg(test)]
 mod tests;
 mod varint;
 mod writer;
 
-pub(super) use self::batch::{Batch, Flaw, Identity, Unpacked};
+pub(super) use self::batch::{Batch, Identity, Unpacked};
+pub(super) use self::flaw::Flaw;
 pub(super) use self::writer::{BatchWriter, Stamp};
 
 const MAGIC: i8 = 2;

@@ -87,8 +87,10 @@ impl Learner {
         let wanted = |it: &Learner| it.executor.wake_at().map(|at| at.0.div_ceil(1_000_000_000));
         while let Some(at) = wanted(self).filter(|at| *at <= until) {
             self.seconds = at;
+            let time = Timestamp(at * 1_000_000_000);
+            let empty = Batch::noop_at(time, &self.configuration.scope());
             self.executor
-                .execute(self.executor.executed().next(), &self.batch(&[]));
+                .execute(self.executor.executed().next(), &empty);
         }
         self.seconds = until;
     }

@@ -147,13 +147,6 @@ impl World<'_> {
     }
 }
 
-pub(super) fn is_of_gateway(request: &[u8]) -> bool {
-    matches!(
-        ProducerRequest::parse(request),
-        Some(ProducerRequest::Join(_))
-    ) || GroupRequest::parse(request).is_some()
-}
-
 fn joined(join: Join<'_>, reply: &[u8], time_ns: u64) -> Option<Event> {
     let generation = match ProducerAnswer::parse(reply)? {
         ProducerAnswer::Opened { generation, .. } => Some(format!("{generation:?}")),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use twostep_engine::__private::producers;
+use twostep_engine::__private::groups::GroupRequest;
+use twostep_engine::__private::producers::{self, ProducerRequest};
 use twostep_engine::__private::retention::{
     ConsumerId, ConsumerState, Retention, RetentionAnswer, RetentionRefusal, RetentionRequest,
     RetentionSetting,
@@ -11,7 +12,6 @@ use twostep_engine::message::admin::{AdminRequest, Change};
 use twostep_engine::message::batch::RequestKind;
 use twostep_engine::types::{ClientId, Decree};
 
-use super::gateways::is_of_gateway;
 use crate::checkers::history::Execution;
 use crate::checkers::{Finding, Property, found};
 use crate::client::retaining::RetentionReply;
@@ -214,6 +214,13 @@ impl World<'_> {
             _ => return None,
         })
     }
+}
+
+fn is_of_gateway(request: &[u8]) -> bool {
+    matches!(
+        ProducerRequest::parse(request),
+        Some(ProducerRequest::Join(_))
+    ) || GroupRequest::parse(request).is_some()
 }
 
 fn commit_answer(answer: &RetentionAnswer) -> Option<CommitAnswer> {

@@ -42,7 +42,7 @@ const STATUS_EVERY: Duration = Duration::from_millis(500);
 
 /// Serves until `q`, a signal or the end of `--for`.
 pub fn run(args: &DevArgs) -> Result<()> {
-    let gateway_address = SocketAddr::new(args.listen, args.port);
+    let gateway_address = SocketAddr::new(args.bind, args.port);
     let page_address = args.page.unwrap_or_else(|| page_beside(gateway_address));
     check_free(gateway_address, "--port")?;
     check_free(page_address, "--page")?;
@@ -149,9 +149,9 @@ fn gateway_flags(args: &DevArgs) -> Result<Vec<String>> {
         cfg!(feature = "kafka"),
         "--kafka: build twostep with `--features kafka`"
     );
-    let address = SocketAddr::new(args.listen, port);
+    let address = SocketAddr::new(args.bind, port);
     check_free(address, "port with --kafka PORT")?;
-    let usual = (args.listen.is_unspecified() && port > 0).then(|| format!("localhost:{port}"));
+    let usual = (args.bind.is_unspecified() && port > 0).then(|| format!("localhost:{port}"));
     let advertised = args.kafka_advertise.clone().or(usual);
     flags.extend(["--kafka".to_owned(), address.to_string()]);
     flags.extend(advertised.map(|it| format!("--kafka-advertise={it}")));

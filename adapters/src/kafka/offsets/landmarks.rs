@@ -10,7 +10,7 @@ const RUNS_MAX: usize = 16_384;
 
 /// Operations with consecutive offsets and indexes, in one decree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(in crate::kafka) struct Run {
     /// The offset that follows its first operation.
     next: u64,
     first: Place,
@@ -18,7 +18,7 @@ pub(super) struct Run {
 }
 
 #[derive(Default)]
-pub(super) struct Landmarks {
+pub(in crate::kafka) struct Landmarks {
     newer: BTreeMap<u64, Run>,
     older: BTreeMap<u64, Run>,
 }

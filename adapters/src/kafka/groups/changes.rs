@@ -1,11 +1,9 @@
-//! The groups that this gateway coordinates in one term, and their requests to the cluster.
+//! Changes a group: in the memory of the coordinator, and in the cluster.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use tokio::sync::{RwLock, oneshot};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 use twostep_engine::__private::groups::{
@@ -14,64 +12,14 @@ use twostep_engine::__private::groups::{
 use twostep_engine::__private::producers::is_valid_name;
 use twostep_engine::ConsumerError;
 
-use super::group::{Group, Reply};
-use crate::budget::{Account, bytes_max};
 use crate::kafka::broker::Broker;
+use crate::kafka::coordinator::Waiter;
+use crate::kafka::coordinator::group::Group;
 
 const TICK: Duration = Duration::from_millis(200);
 /// The cluster keeps a group for seven days after such a sign of life.
 const TOUCH_EVERY: Duration = Duration::from_hours(1);
-/// Members get at most this part of the budget.
-const BUDGET_PARTS: usize = 8;
 const WARN_EVERY: Duration = Duration::from_secs(60);
-
-pub(super) type Waiter = oneshot::Sender<Reply>;
-
-pub(in crate::kafka) struct Coordinator {
-    began: Instant,
-    state: Mutex<State>,
-    /// Each request to the cluster holds it for reading. True once the gateway stops.
-    is_drained: RwLock<bool>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The last one that it has given out. Its term is 0 without the lease.
-    ticket: Ticket,
-    groups: BTreeMap<String, Group<Waiter>>,
-    /// What the groups took at the last tick, and all that has arrived since.
-    bytes: usize,
-    account: Account,
-    warned_at: Option<Instant>,
-}
-
-impl Default for Coordinator {
-    fn default() -> Coordinator {
-        Coordinator {
-            began: Instant::now(),
-            state: Mutex::default(),
-            is_drained: RwLock::new(false),
-        }
-    }
-}
-
-impl Coordinator {
-    /// Waits for its requests to the cluster. No later one begins.
-    pub async fn drain(&self) {
-        *self.is_drained.write().await = true;
-    }
-
-    /// Members of an earlier term are forgotten, and their waiters end.
-    fn state(&self, broker: &Broker) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let term = broker.lease.term().unwrap_or(0);
-        if state.ticket.term != term {
-            state.groups.clear();
-            state.ticket.term = term;
-        }
-        state
-    }
-}
 
 /// Succeeds if the name is valid, and this gateway coordinates.
 pub(super) async fn enter(broker: &Broker, name: &str) -> Result<(), ResponseError> {
@@ -87,13 +35,13 @@ pub(super) fn with_group<T>(
     (name, bytes): (&str, usize),
     rule: impl FnOnce(&mut Group<Waiter>, Duration) -> T,
 ) -> Result<T, ResponseError> {
-    let mut state = broker.coordinator.state(broker);
+    let mut state = broker.coordinator.state(&broker.lease);
     state.apply(broker.coordinator.began.elapsed(), (name, bytes), rule)
 }
 
 /// The groups with members, and their protocol types.
 pub(super) fn active_groups(broker: &Broker) -> Vec<(String, String)> {
-    let state = broker.coordinator.state(broker);
+    let state = broker.coordinator.state(&broker.lease);
     let active = state.groups.iter().filter(|(_, it)| !it.members.is_empty());
     Vec::from_iter(active.map(|(name, it)| (name.clone(), it.protocol_type.clone())))
 }
@@ -110,7 +58,7 @@ pub(super) async fn change(
     let deadline = Instant::from_std(sessions.deadline());
     while !*is_drained && Instant::now() < deadline {
         let (action, ticket) = {
-            let mut state = coordinator.state(broker);
+            let mut state = coordinator.state(&broker.lease);
             let action = state.apply(coordinator.began.elapsed(), (name, 0), &plan)??;
             state.ticket.counter += 1;
             (action, state.ticket)
@@ -151,7 +99,7 @@ pub(in crate::kafka) async fn keep(broker: &Arc<Broker>) {
     loop {
         sleep(TICK).await;
         let members = coordinator
-            .state(broker)
+            .state(&broker.lease)
             .on_tick(coordinator.began.elapsed());
         broker
             .metrics
@@ -195,53 +143,10 @@ fn on_refusal(broker: &Broker, ticket: Ticket, refusal: GroupRefusal) -> Respons
         ),
         _ => return ResponseError::InvalidRequest,
     };
-    let warned_at = &mut broker.coordinator.state(broker).warned_at;
+    let warned_at = &mut broker.coordinator.state(&broker.lease).warned_at;
     if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
         *warned_at = Some(Instant::now());
         warn!("the cluster has refused the request of a group: {advice}");
     }
     error
-}
-
-impl State {
-    fn apply<T>(
-        &mut self,
-        now: Duration,
-        (name, bytes): (&str, usize),
-        rule: impl FnOnce(&mut Group<Waiter>, Duration) -> T,
-    ) -> Result<T, ResponseError> {
-        if self.ticket.term == 0 {
-            return Err(ResponseError::NotCoordinator);
-        }
-        let all = self.bytes + bytes;
-        if bytes > 0 && (all > bytes_max() / BUDGET_PARTS || !self.account.hold(all)) {
-            return Err(ResponseError::CoordinatorLoadInProgress);
-        }
-        self.bytes = all;
-        let group = self.groups.entry(name.to_owned()).or_default();
-        let result = rule(group, now);
-        send_answers(group);
-        if group.is_unused() {
-            self.groups.remove(name);
-        }
-        Ok(result)
-    }
-
-    /// Returns the number of members.
-    fn on_tick(&mut self, now: Duration) -> usize {
-        self.groups.retain(|_, group| {
-            group.on_tick(now);
-            send_answers(group);
-            !group.is_unused()
-        });
-        self.bytes = self.groups.values().map(Group::bytes).sum();
-        self.account.shrink_to(self.bytes);
-        self.groups.values().map(|it| it.members.len()).sum()
-    }
-}
-
-fn send_answers(group: &mut Group<Waiter>) {
-    for (waiter, reply) in group.answers.drain(..) {
-        let _ = waiter.send(reply);
-    }
 }

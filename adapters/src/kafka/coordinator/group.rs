@@ -22,9 +22,9 @@ use kafka_protocol::ResponseError;
 const SESSIONS: RangeInclusive<Duration> = Duration::from_secs(6)..=Duration::from_mins(30);
 const MEMBERS_MAX: usize = 1024;
 /// What a member or a protocol takes beside its texts.
-pub(super) const ENTRY_BYTES: usize = 256;
+pub(in crate::kafka) const ENTRY_BYTES: usize = 256;
 
-pub(super) struct Group<W> {
+pub(in crate::kafka) struct Group<W> {
     pub state: State,
     generation: i32,
     pub protocol_type: String,
@@ -37,14 +37,14 @@ pub(super) struct Group<W> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(in crate::kafka) enum State {
     Empty,
     Joining { until: Duration },
     Syncing { until: Duration, is_fencing: bool },
     Stable,
 }
 
-pub(super) struct Member<W> {
+pub(in crate::kafka) struct Member<W> {
     pub profile: Profile,
     pub assignment: Bytes,
     /// It dies at this time, unless it waits for an answer.
@@ -54,7 +54,7 @@ pub(super) struct Member<W> {
 
 /// What a member says about itself.
 #[derive(Clone, Debug)]
-pub(super) struct Profile {
+pub(in crate::kafka) struct Profile {
     pub client_id: String,
     pub host: String,
     pub session: Duration,
@@ -63,13 +63,13 @@ pub(super) struct Profile {
     pub protocols: Vec<(String, Bytes)>,
 }
 
-pub(super) struct Join {
+pub(in crate::kafka) struct Join {
     pub id: MemberId,
     pub protocol_type: String,
     pub profile: Profile,
 }
 
-pub(super) enum MemberId {
+pub(in crate::kafka) enum MemberId {
     Known(String),
     /// The coordinator has chosen it for a client without one.
     New(String),
@@ -77,16 +77,16 @@ pub(super) enum MemberId {
     Promised(String),
 }
 
-pub(super) type Reply = Result<Success, ResponseError>;
+pub(in crate::kafka) type Reply = Result<Success, ResponseError>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Success {
+pub(in crate::kafka) enum Success {
     Joined(Joined),
     Assigned(Bytes),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Joined {
+pub(in crate::kafka) struct Joined {
     pub generation: i32,
     pub protocol: String,
     pub leader: String,

@@ -1,5 +1,7 @@
 //! What the gateway knows about offsets: where the order ends, and which place an offset has.
 
+mod landmarks;
+
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,10 +11,11 @@ use tokio::time::Instant;
 use twostep_engine::__private::streams::{is_at_end, newest_offset, oldest_offset};
 use twostep_engine::{Client, Decree, FollowError, OffsetError};
 
-use super::landmarks::{Landmarks, Run};
+use self::landmarks::Landmarks;
+pub(super) use self::landmarks::Run;
 use crate::order::{Order, Place};
 
-pub(in crate::kafka) struct Offsets {
+pub(super) struct Offsets {
     landmarks: Mutex<Landmarks>,
     /// The order has reached this offset.
     reached: AtomicU64,
@@ -20,12 +23,12 @@ pub(in crate::kafka) struct Offsets {
     served_end: SharedRead,
     beginning: SharedRead,
     /// The one answer whose first record may exceed the budget.
-    pub(super) overdraft: Arc<Semaphore>,
+    pub overdraft: Arc<Semaphore>,
 }
 
 /// A place, and the offset that follows it.
 #[derive(Clone, Copy)]
-pub(in crate::kafka) struct Position {
+pub(super) struct Position {
     pub place: Place,
     pub offset: u64,
 }
@@ -108,7 +111,7 @@ impl Offsets {
         Ok(place)
     }
 
-    pub(super) fn landmarks(&self) -> MutexGuard<'_, Landmarks> {
+    pub fn landmarks(&self) -> MutexGuard<'_, Landmarks> {
         self.landmarks
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
