@@ -191,7 +191,7 @@ fn a_check_misses_no_file_and_a_partial_restore_names_its_losses() {
 
 #[test]
 fn the_backup_of_a_node_that_lagged_beyond_the_retention_makes_no_gap() {
-    let mut old = Testnet::running(4, ORDERING);
+    let mut old = Testnet::running(4, "--order");
     append(&old.client(0), "", numbers(0..3)).ok();
     let decree = within(&old, "cluster snapshot --cluster admin-0").stdout;
     within(
@@ -199,11 +199,11 @@ fn the_backup_of_a_node_that_lagged_beyond_the_retention_makes_no_gap() {
         &format!("backup early --dir node-0 --decree {decree}"),
     )
     .ok();
-    change(&old, "set retention=1MiB");
-    let large = "x".repeat(300_000) + "\n";
-    for _ in 0..8 {
+    let large = "x".repeat(200_000) + "\n";
+    for _ in 0..12 {
         append(&old.client(0), "", &large).ok();
     }
+    change(&old, "set retention=1MiB");
     let mut tries = 0;
     let late = eventually("the order begins later", || {
         tries += 1;

@@ -23,6 +23,8 @@ const FRESH_FOR: Duration = Duration::from_millis(500);
 /// A client gets what the gateway knew before, if a renewal takes longer.
 const REFRESHED_WITHIN: Duration = Duration::from_millis(250);
 const TAKEN_WITHIN: Duration = Duration::from_secs(2);
+/// A read without a quorum first waits for the silent learners, so a short `--timeout` would not cover it.
+const SERVED_WITHIN: Duration = Duration::from_secs(10);
 /// After this time, an orderly stop leaves its lease to lapse.
 const LEFT_WITHIN: Duration = Duration::from_secs(2);
 
@@ -226,9 +228,7 @@ impl Lease {
 
     async fn check_learners(&self) {
         let read = Box::pin(newest_offset(self.sessions.client(), false));
-        let is_served = timeout_at(self.sessions.deadline().into(), read)
-            .await
-            .is_ok();
+        let is_served = timeout(SERVED_WITHIN, read).await.is_ok();
         let was_cut_off = self.is_cut_off();
         self.view.send_modify(|view| {
             let other = match &view.holder {

@@ -123,6 +123,11 @@ pub mod __private {
         world.judge_guarantees()
     }
 
+    /// Lets a world with members draw leases, groups and ids.
+    pub fn add_gateways_for_kafka(world: &mut World<'_>) {
+        world.add_gateways_for_kafka();
+    }
+
     /// The ordinary day of a seed, also if [`draw_mixed`] gives that seed another world.
     pub fn draw_day(seed: u64) -> ScenarioInLayout {
         ScenarioInLayout::of_day(seed)

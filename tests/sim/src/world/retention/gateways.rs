@@ -96,8 +96,7 @@ impl Gateways {
 }
 
 impl World<'_> {
-    /// Lets a directed test draw them.
-    pub fn add_gateways_for_kafka(&mut self) {
+    pub(crate) fn add_gateways_for_kafka(&mut self) {
         self.retaining.gateways.are_drawn = true;
     }
 
