@@ -133,7 +133,7 @@ impl Request {
         error: Option<ResponseError>,
     ) -> Answer {
         const FITS: &str =
-            "a response has only fields of its version, and no longer text than a request";
+            "a response has only fields of its version, and each text fits its field";
         let length = size_of::<i32>() + response.compute_size(version).expect(FITS);
         let mut frame = Vec::with_capacity(size_of::<i32>() + length);
         frame.put_i32(i32::try_from(length).expect("no record has 2 GiB"));

@@ -96,7 +96,7 @@ impl Lease {
         }
     }
 
-    /// Its term, as long as it knows of no later one.
+    /// Returns this gateway's term, until the gateway learns of a later one.
     pub fn term(&self) -> Option<u64> {
         match self.view.borrow().holder {
             Holder::Me { term } => Some(term),

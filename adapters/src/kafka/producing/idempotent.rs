@@ -35,7 +35,7 @@ const JOINS_MAX: usize = 3;
 pub(super) struct Ids<'a> {
     order: &'a Order,
     known: Mutex<HashMap<u64, Known>>,
-    /// It outlasts what is known of an id, because a later batch must not create that anew.
+    /// The connection keeps a failure when an id is fenced, so that no later batch creates the id again.
     failed: Mutex<HashMap<u64, Failed>>,
 }
 
