@@ -184,6 +184,9 @@ impl SubProtocols {
             Message::Certificate(certificate) => ordering.on_certificate(certificate, turn),
             Message::Status(status) => {
                 self.on_status(from, status, turn);
+                if self.ordering.learner.is_some() {
+                    self.lag.on_progress(self.ordering.progress(turn.member));
+                }
                 Ok(())
             }
             Message::Ping { number } => {

@@ -28,7 +28,6 @@ pub(crate) struct Lag {
     recent: VecDeque<(Time, Decree)>,
     /// What they had before that, or first of all while this learner has never caught up.
     overdue: Decree,
-    has_caught_up: bool,
     /// While it is behind: when the present period began, and its least lag so far.
     period: Option<(Time, u64)>,
     /// The least lags of the periods before, the newest last.
@@ -42,20 +41,23 @@ impl Lag {
             interval,
             recent: VecDeque::new(),
             overdue: Decree::NONE,
-            has_caught_up: false,
             period: None,
             least: VecDeque::new(),
             grows: false,
         }
     }
 
+    /// The first decree that f+1 learners have is due at once, so a learner is not ready before it has caught up.
+    pub fn on_progress(&mut self, progress: Decree) {
+        if self.overdue == Decree::NONE {
+            self.overdue = progress;
+        }
+    }
+
     /// `progress`: what f+1 learners have. `has_state` is false while the learner needs or receives a
     /// snapshot. Its lag then grows although it catches up properly.
     pub fn sample(&mut self, executed: Decree, progress: Decree, has_state: bool, now: Time) {
-        self.has_caught_up |= self.overdue > Decree::NONE && executed >= self.overdue;
-        if !self.has_caught_up && self.overdue == Decree::NONE {
-            self.overdue = progress;
-        }
+        self.on_progress(progress);
         self.overdue = self.due(now);
         let patience = self.interval * PATIENCE;
         self.recent.retain(|(at, _)| now.since(*at) <= patience);

@@ -191,6 +191,14 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_learner_is_behind_as_soon_as_it_hears_a_quorum() {
+        let ahead = |peer| troubled(peer, |status| status.learned = Decree(9));
+        let readiness = hears(&mut node(), (1..6).map(ahead));
+        assert!(readiness.orders());
+        assert_eq!(readiness.behind, Some(Decree(9)));
+    }
+
+    #[test]
     fn a_lag_grows_only_by_the_word_of_more_than_f_learners() {
         for (claimants, lag) in [(1, None), (2, Some(1000))] {
             let mut node = node();
