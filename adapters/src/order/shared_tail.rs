@@ -96,11 +96,12 @@ impl Pieces {
 
     /// The follower may pause until a stream has come this far. The rest of the room is for slower ones.
     fn reads_on_at(&self) -> Option<Place> {
-        if !self.covers(*self.foremost.borrow()) {
+        let foremost = *self.foremost.borrow();
+        if !self.covers(foremost) {
             return None;
         }
         let mut unread_bytes = 0;
-        let mut newest_first = self.kept.iter().rev();
+        let mut newest_first = self.kept.iter().rev().take_while(|it| it.end > foremost);
         let too_old = newest_first.find(|piece| {
             let is_too_old = unread_bytes > self.bytes_max / 4;
             unread_bytes += piece.bytes();
