@@ -9,7 +9,9 @@ import json
 import os
 import re
 import shutil
+import socket
 import sqlite3
+import struct
 import subprocess
 import sys
 import threading
@@ -30,6 +32,14 @@ DISK_LINES = 4000
 
 def line(number: int) -> bytes:
     return f"{number}-".encode().ljust(LINE_BYTES, b"x")
+
+
+def commit_for_kafka(port: int, offset: int) -> int:
+    """The error of an OffsetCommit in version 2, for the group `g`."""
+    request = struct.pack(">hhihh1sihqih5siiqh", 8, 2, 0, 0, 1, b"g", -1, 0, -1, 1, 5, b"order", 1, 0, offset, 0)
+    with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection, connection.makefile("rb") as answer:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        return int.from_bytes(answer.read(int.from_bytes(answer.read(4)))[-2:])
 
 
 class Producer:
@@ -270,6 +280,24 @@ class FullDisks(unittest.TestCase):
         self.produce()
         self.wait_until_full()
         self.appends_continue(1000)
+
+    def test_a_gateway_for_kafka_orders_only_its_commits_while_the_disks_are_full(self) -> None:
+        self.begin("--kafka", mebibytes=(256,) * 4)
+        port = free_port()
+        self.cluster.start("kafka", f"twostep gateway --cluster ../client-0 --kafka 127.0.0.1:{port}")
+        self.wait("the gateway is ready", lambda: "READY" in self.cluster.log("kafka"))
+        producer = self.produce()
+        self.wait_until_full()
+        producer.stop()
+
+        def rests() -> bool:
+            """A gateway would renew its lease twice in this time."""
+            before = self.metric(1, "executed_decree")
+            time.sleep(7)
+            return before is not None and self.metric(1, "executed_decree") == before
+
+        self.wait("the gateway stops renewing", rests)
+        self.assertEqual(commit_for_kafka(port, 1), 0)
 
     def test_one_full_disk_stops_nobody_else(self) -> None:
         self.begin(mebibytes=(64, 256, 256, 256))
