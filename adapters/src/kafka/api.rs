@@ -1,5 +1,6 @@
 //! The APIs that the gateway serves, and the bounds within which it decodes their requests.
 
+use std::io::IoSlice;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, BufMut, Bytes};
@@ -32,6 +33,9 @@ const APIS: [(ApiKey, RangeInclusive<i16>); 20] = [
     (ApiKey::SaslAuthenticate, 0..=1),
     (ApiKey::DeleteGroups, 0..=1),
 ];
+const FITS: &str = "a response has only fields of its version, and each text fits its field";
+/// The length of a frame, and the id of its request.
+const HEAD_BYTES: usize = 2 * size_of::<i32>();
 /// A decoded field can take 36 times its length. So this bounds the memory of a request.
 const FIELDS_MAX: usize = 16_384;
 
@@ -54,7 +58,9 @@ pub(super) struct Request {
 
 /// A frame for the client.
 pub(super) struct Answer {
-    pub frame: Vec<u8>,
+    frame: Vec<u8>,
+    /// They leave at this place of the frame. A copy would double the memory of a fetch.
+    records: (usize, Vec<Vec<u8>>),
     /// Its first error, for the metrics.
     pub error: Option<ResponseError>,
 }
@@ -104,6 +110,11 @@ impl Request {
         self.answer_in(self.version, response, error)
     }
 
+    /// The length of the frame that this response would give.
+    pub fn frame_bytes(&self, response: &impl Encodable) -> usize {
+        HEAD_BYTES + response.compute_size(self.version).expect(FITS)
+    }
+
     /// The answer to a request for the versions.
     pub fn versions(&self) -> Answer {
         let apis = APIS.map(|(api, versions)| {
@@ -132,15 +143,48 @@ impl Request {
         response: &impl Encodable,
         error: Option<ResponseError>,
     ) -> Answer {
-        const FITS: &str =
-            "a response has only fields of its version, and each text fits its field";
-        let length = size_of::<i32>() + response.compute_size(version).expect(FITS);
-        let mut frame = Vec::with_capacity(size_of::<i32>() + length);
-        frame.put_i32(i32::try_from(length).expect("no record has 2 GiB"));
+        let bytes = HEAD_BYTES + response.compute_size(version).expect(FITS);
+        let mut frame = Vec::with_capacity(bytes);
+        frame.put_slice(&length_of(bytes - size_of::<i32>()));
         frame.put_i32(self.correlation_id);
         response.encode(&mut frame, version).expect(FITS);
-        Answer { frame, error }
+        Answer {
+            frame,
+            records: (0, Vec::new()),
+            error,
+        }
     }
+}
+
+impl Answer {
+    /// Fills the empty field that ends at this place of the frame.
+    pub fn insert_records(&mut self, place: usize, segments: Vec<Vec<u8>>) {
+        let bytes = segments.iter().map(Vec::len).sum();
+        let rest_bytes = self.frame.len() - size_of::<i32>() + bytes;
+        self.frame[..size_of::<i32>()].copy_from_slice(&length_of(rest_bytes));
+        let field = &mut self.frame[place - size_of::<i32>()..place];
+        assert_eq!(field, length_of(0), "the field is empty");
+        field.copy_from_slice(&length_of(bytes));
+        self.records = (place, segments);
+    }
+
+    /// Its length without records.
+    pub fn frame_bytes(&self) -> usize {
+        self.frame.len()
+    }
+
+    pub fn slices(&self) -> Vec<IoSlice<'_>> {
+        let (place, segments) = &self.records;
+        let (before, after) = self.frame.split_at(*place);
+        let records = segments.iter().map(Vec::as_slice);
+        let all = [before].into_iter().chain(records).chain([after]);
+        all.filter(|it| !it.is_empty()).map(IoSlice::new).collect()
+    }
+}
+
+fn length_of(bytes: usize) -> [u8; 4] {
+    let length = i32::try_from(bytes).expect("no record has 2 GiB");
+    length.to_be_bytes()
 }
 
 pub(super) fn code(error: Option<ResponseError>) -> i16 {

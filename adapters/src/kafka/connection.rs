@@ -199,7 +199,7 @@ impl Connection<'_> {
                 .count(request.api, produced.answer.error);
             let output = turn.wait().await;
             if produced.is_answered {
-                output.send(&produced.answer.frame).await?;
+                output.send(&mut produced.answer.slices()).await?;
             }
             turn.end();
             return produced.then;
@@ -257,7 +257,7 @@ impl Connection<'_> {
         };
         let mut charge = self.memory.charge();
         if !charge
-            .cover(answer.frame.len(), Within::Whole, self.deadline())
+            .cover(answer.frame_bytes(), Within::Whole, self.deadline())
             .await
         {
             return Err(Close::Because(USED_UP.to_owned()));
@@ -272,7 +272,7 @@ impl Connection<'_> {
         output: &mut Output,
     ) -> Result<(), Close> {
         self.broker.metrics.count(request.api, answer.error);
-        Ok(output.send(&answer.frame).await?)
+        Ok(output.send(&mut answer.slices()).await?)
     }
 
     /// For requests that may wait for long, and that a client repeats after the end of its connection.

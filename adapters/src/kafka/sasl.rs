@@ -1,5 +1,6 @@
 //! SASL PLAIN. Any user name is valid, because the gateway acts as one client.
 
+use std::io::IoSlice;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,7 +38,7 @@ impl Stranger<'_> {
             // This version sends bare tokens, and has no answer for a failure.
             let admission = admit(passwords, &self.frame().await?).await;
             let admission = admission.ok_or_else(wrong)?;
-            self.output.send(&0_u32.to_be_bytes()).await?;
+            self.output.send(&mut [IoSlice::new(&[0; 4])]).await?;
             return Ok(admission);
         }
         let request = self.request(ApiKey::SaslAuthenticate).await?;
@@ -87,7 +88,7 @@ impl Stranger<'_> {
 
     async fn send(&mut self, request: &Request, answer: Answer) -> Result<(), Close> {
         self.metrics.count(request.api, answer.error);
-        Ok(self.output.send(&answer.frame).await?)
+        Ok(self.output.send(&mut answer.slices()).await?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Frames on a connection, with or without TLS: `length i32 | request or response`.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -77,7 +77,8 @@ impl Input {
                 "its request claims {length} bytes, and the limit is {bytes_max}"
             )));
         }
-        let (mut frame, mut charge) = (Vec::new(), memory.charge());
+        let mut frame = Vec::new();
+        let mut charge = memory.charge();
         self.fill(&mut frame, length.min(BEGINNING_BYTES)).await?;
         let deadline = Instant::now() + PATIENCE;
         if !charge.cover(length, Within::Half, deadline).await {
@@ -111,8 +112,13 @@ impl Input {
 }
 
 impl Output {
-    pub async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.0.write_all(frame).await?;
+    pub async fn send(&mut self, mut frame: &mut [IoSlice<'_>]) -> io::Result<()> {
+        while !frame.is_empty() {
+            match self.0.write_vectored(frame).await? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                written => IoSlice::advance_slices(&mut frame, written),
+            }
+        }
         self.0.flush().await
     }
 
@@ -127,10 +133,22 @@ impl AsyncWrite for PeerWriter {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let stream = self.0.stream();
         loop {
             ready!(stream.poll_write_ready(context))?;
-            match stream.try_write(bytes) {
+            match stream.try_write_vectored(slices) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),
             }

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use rustix::process::Signal;
 
-use super::wire::{PLAIN, PRODUCE, produce};
+use super::wire::{Body, FETCH, PLAIN, PRODUCE, produce};
 use super::{Gateway, ORDER};
 use crate::clients::{administer, keygen};
 use crate::order_http::{append, request};
 use crate::support::{Testnet, base_port, eventually, run, twostep};
 
 const OUT_OF_RANGE: i16 = 1;
+const UNKNOWN_PARTITION: i16 = 3;
 const NOT_LEADER: i16 = 6;
 const TIMED_OUT: i16 = 7;
 const TOO_LARGE: i16 = 10;
@@ -23,7 +24,8 @@ const OLD_EPOCH: i16 = 47;
 fn a_repeat_gets_its_first_offset_and_time_at_any_gateway_and_a_new_epoch_fences_the_old() {
     let mut testnet = Testnet::running(4, ORDER);
     let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, ""));
-    let (mut wire, mut other) = (first.connect(), second.connect());
+    let mut wire = first.connect();
+    let mut other = second.connect();
     let id = wire.new_id();
     let [tried, repeated] = [&mut wire, &mut other].map(|wire| {
         for sequence in 0..5 {
@@ -86,7 +88,8 @@ fn merged_batches_keep_their_order_and_offsets_and_one_that_is_too_large_fails_a
 fn without_a_quorum_batches_time_out_and_consumers_still_read() {
     let mut testnet = Testnet::running(4, ORDER);
     let gateway = Gateway::start(&mut testnet, "");
-    let (mut wire, mut plain) = (gateway.connect(), gateway.connect());
+    let mut wire = gateway.connect();
+    let mut plain = gateway.connect();
     let id = wire.new_id();
     assert_eq!(wire.produce((id, 0, 0), &["a"]), (0, 0));
     testnet.wait_learners_equal();
@@ -121,7 +124,8 @@ fn a_batch_that_arrives_after_a_failure_neither_sees_a_gap_nor_creates_the_id_ab
     };
     grant(&testnet, 1000);
     let gateway = Gateway::of(&mut testnet, &folder, "--timeout 2s");
-    let (mut known, mut unknown) = (gateway.connect(), gateway.connect());
+    let mut known = gateway.connect();
+    let mut unknown = gateway.connect();
     let large = "a".repeat(1000);
     assert_eq!(known.produce((7, 0, 0), &[&large]), (0, 0));
     assert_eq!(known.produce((7, 0, 1), &["b"]).0, NOT_ENOUGH_REPLICAS);
@@ -171,7 +175,8 @@ fn the_earliest_offset_can_be_fetched_while_the_retention_moves() {
     let mut testnet = Testnet::running(4, ORDER);
     administer(&testnet, 0, "set retention=1MiB --yes").ok();
     let gateway = Gateway::start(&mut testnet, "");
-    let (mut wire, value) = (gateway.connect(), "x".repeat(50_000));
+    let mut wire = gateway.connect();
+    let value = "x".repeat(50_000);
     let mut fetched = BTreeSet::new();
     eventually("three beginnings were fetched", || {
         let (_, offset) = wire.produce(PLAIN, &[&value, "last"]);
@@ -215,6 +220,32 @@ fn a_fetch_waits_for_any_interface_and_gives_one_record_above_its_limit_and_the_
 }
 
 #[test]
+fn fetched_records_stand_between_the_errors_of_other_partitions() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let mut wire = Gateway::start(&mut testnet, "").connect();
+    assert_eq!(wire.produce(PLAIN, &["ours"]), (0, 0));
+    let head = Body::default().i32(-1).i32(0).i32(1).i32(1 << 20).raw(&[0]);
+    let mut request = head.i32(1).text("order").i32(3);
+    for partition in [1, 0, 2] {
+        request = request.i32(partition).i64(0).i32(1 << 20);
+    }
+    let mut answer = wire.ask(FETCH, 4, &request);
+    assert_eq!(answer.skip(8).text(), "order");
+    assert_eq!(answer.i32(), 3);
+    for expected in [
+        (1, UNKNOWN_PARTITION, false),
+        (0, 0, true),
+        (2, UNKNOWN_PARTITION, false),
+    ] {
+        let partition = answer.i32();
+        let error = answer.i16();
+        let records = answer.skip(8 + 8 + 4).bytes();
+        let has_ours = records.windows(4).any(|it| it == b"ours");
+        assert_eq!((partition, error, has_ours), expected);
+    }
+}
+
+#[test]
 fn a_missing_right_fails_for_good_and_a_full_quota_invites_a_retry() {
     let mut testnet = Testnet::running(4, ORDER);
     let (folder, keys) = keygen(&testnet);
@@ -238,7 +269,8 @@ fn a_missing_right_fails_for_good_and_a_full_quota_invites_a_retry() {
 fn an_expired_offset_is_out_of_range_also_at_the_gateway_that_has_served_it() {
     let mut testnet = Testnet::running(4, ORDER);
     let gateway = Gateway::start(&mut testnet, "");
-    let (mut wire, large) = (gateway.connect(), "x".repeat(500_000));
+    let mut wire = gateway.connect();
+    let large = "x".repeat(500_000);
     assert_eq!(wire.produce(PLAIN, &["a", "b"]), (0, 0));
     assert_eq!(wire.values_from(0), ["a", "b"]);
     administer(&testnet, 0, "set retention=1MiB --yes").ok();
@@ -256,15 +288,18 @@ fn the_end_of_a_backup_leads_across_the_gap_of_a_restore_and_lost_offsets_are_ou
     let mut wire = Gateway::start(&mut old, "").connect();
     assert_eq!(wire.produce((7, 0, 0), &["kept"]), (0, 0));
     let decree = administer(&old, 0, "snapshot").ok().stdout.clone();
-    let (backup, node) = (old.dir.path().join("saved"), old.node(1));
-    let (backup, node) = (backup.display(), node.display());
+    let backup = old.dir.path().join("saved");
+    let node = old.node(1);
+    let backup = backup.display();
+    let node = node.display();
     run(twostep(&format!(
         "backup {backup} --dir {node} --decree {decree}"
     )))
     .ok();
 
     let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
-    let (dir, port) = (new.dir.path().display(), base_port(4));
+    let dir = new.dir.path().display();
+    let port = base_port(4);
     run(twostep(&format!(
         "restore {backup} --dir {dir} --base-port {port} --t0-ms 200"
     )))

@@ -94,7 +94,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    pub fn finish(self) -> (Vec<u8>, Room) {
+    pub fn finish(self) -> (Vec<Vec<u8>>, Room) {
         let mut landmarks = self.broker.offsets.landmarks();
         self.runs.into_iter().for_each(|run| landmarks.add(run));
         self.broker.order.metrics.streamed.inc_by(self.count);

@@ -20,7 +20,7 @@ use tokio::time::{timeout, timeout_at};
 use self::collecting::{Collector, Room, Wish};
 pub(super) use self::listing::list_offsets;
 use self::reader::Reader;
-use super::api::{Answer, Close, Request, code, first_error};
+use super::api::{Answer, Close, Request, code};
 use super::broker::Broker;
 use super::memory::Memory;
 use super::offsets::UNDECIDED;
@@ -35,7 +35,7 @@ pub(super) struct Fetches(mpsc::Sender<Asked>);
 type Asked = (Wish, oneshot::Sender<Result<Fetched, ResponseError>>);
 
 struct Fetched {
-    records: Vec<u8>,
+    records: Vec<Vec<u8>>,
     high_watermark: u64,
     room: Room,
 }
@@ -74,9 +74,12 @@ impl Fetches {
         }
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
         let mut finder = broker.finder();
-        let (mut topics, mut room) = (Vec::new(), None);
-        for topic in asked.topics {
-            let mut partitions = Vec::new();
+        let mut response = FetchResponse::default();
+        let mut ours = None;
+        let mut error = None;
+        for (number, topic) in asked.topics.into_iter().enumerate() {
+            let answer = FetchableTopicResponse::default().with_topic(topic.topic.clone());
+            response.responses.push(answer);
             for partition in topic.partitions {
                 let fetched = async {
                     finder.check(&topic.topic, partition.partition)?;
@@ -92,20 +95,22 @@ impl Fetches {
                     };
                     self.ask(wish).await
                 };
-                let data = describe(fetched.await, &mut room);
-                partitions.push(data.with_partition_index(partition.partition));
+                let fetched = fetched.await;
+                let data = describe(&fetched).with_partition_index(partition.partition);
+                response.responses[number].partitions.push(data);
+                match fetched {
+                    // In each served version, the records are the last field of the response so far.
+                    Ok(fetched) => ours = Some((request.frame_bytes(&response), fetched)),
+                    Err(failure) => error = error.or(Some(failure)),
+                }
             }
-            let answer = FetchableTopicResponse::default().with_topic(topic.topic);
-            topics.push(answer.with_partitions(partitions));
         }
-        let error = first_error(
-            topics
-                .iter()
-                .flat_map(|it| &it.partitions)
-                .map(|it| it.error_code),
-        );
-        let response = FetchResponse::default().with_responses(topics);
-        Ok((request.answer(&response, error), room))
+        let mut answer = request.answer(&response, error);
+        let room = ours.map(|(place, fetched)| {
+            answer.insert_records(place, fetched.records);
+            fetched.room
+        });
+        Ok((answer, room))
     }
 
     async fn ask(&self, wish: Wish) -> Result<Fetched, ResponseError> {
@@ -157,18 +162,14 @@ async fn fetch<'a>(
     })
 }
 
-/// There are no transactions, so each record is stable.
-fn describe(fetched: Result<Fetched, ResponseError>, room: &mut Option<Room>) -> PartitionData {
-    let (error, end, records) = match fetched {
-        Ok(it) => {
-            *room = Some(it.room);
-            (None, it.high_watermark.cast_signed(), it.records.into())
-        }
-        Err(error) => (Some(error), -1, Bytes::new()),
-    };
+/// It leaves the records out. There are no transactions, so each record is stable.
+fn describe(fetched: &Result<Fetched, ResponseError>) -> PartitionData {
+    let end = fetched
+        .as_ref()
+        .map_or(-1, |it| it.high_watermark.cast_signed());
     PartitionData::default()
-        .with_error_code(code(error))
+        .with_error_code(code(fetched.as_ref().err().copied()))
         .with_high_watermark(end)
         .with_last_stable_offset(end)
-        .with_records(Some(records))
+        .with_records(Some(Bytes::new()))
 }

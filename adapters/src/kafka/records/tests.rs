@@ -48,7 +48,7 @@ fn batch_of(records: &[Plain]) -> Vec<u8> {
     for (record, offset) in records.iter().zip(0..) {
         add(&mut writer, offset, 5, record);
     }
-    writer.finish()
+    writer.finish().concat()
 }
 
 /// Gives a batch the length and the checksum that its bytes have now.
@@ -141,7 +141,8 @@ proptest! {
     ) {
         let sound = compressed(&batch_of(&records[..records.len().min(4)]), form);
         for (place, byte, kind) in changes {
-            let (mut batch, place) = (sound.clone(), place.index(sound.len()));
+            let mut batch = sound.clone();
+            let place = place.index(sound.len());
             match kind {
                 0 => batch.truncate(place),
                 1 => batch.insert(place, byte),
@@ -189,7 +190,8 @@ fn a_new_time_or_a_jump_of_the_offsets_begins_a_batch() {
     for (offset, time_ms) in [(7, 1), (8, 1), (9, 2), (1 << 50, 2)] {
         add(&mut writer, offset, time_ms, &(None, None, Vec::new()));
     }
-    let (mut rest, mut found) = (Bytes::from(writer.finish()), Vec::new());
+    let mut rest = Bytes::from(writer.finish().concat());
+    let mut found = Vec::new();
     while !rest.is_empty() {
         let length = u32::from_be_bytes(*rest[8..].first_chunk().unwrap()) as usize;
         let batch = rest.split_to(COUNTED_FROM + length);
@@ -197,4 +199,27 @@ fn a_new_time_or_a_jump_of_the_offsets_begins_a_batch() {
         found.push((offset, unpack(&batch, BYTES_MAX).unwrap().count()));
     }
     assert_eq!(found, [(7, 2), (9, 1), (1 << 50, 1)]);
+}
+
+#[test]
+fn a_long_answer_has_whole_batches_in_buffers_that_do_not_grow() {
+    let mut writer = BatchWriter::default();
+    let lengths = [[500; 300].as_slice(), &[200_000], &[500; 300]].concat();
+    for (length, offset) in lengths.iter().zip(0..) {
+        add(
+            &mut writer,
+            offset,
+            1,
+            &(None, Some(vec![7; *length]), Vec::new()),
+        );
+    }
+    let mut next = 0;
+    for segment in writer.finish() {
+        assert_eq!(segment[..8], u64::to_be_bytes(next));
+        let bytes = segment.len();
+        let count = unpack(&segment.into(), 1 << 20).unwrap().count();
+        assert!(bytes <= 64 << 10 || count == 1, "{count} in {bytes} bytes");
+        next += count as u64;
+    }
+    assert_eq!(next, 601);
 }

@@ -13,6 +13,10 @@ const SENDER: &str = "twostep-client";
 const LOG_APPEND_TIME: i16 = 1 << 3;
 /// The attributes and the time delta.
 const ZEROS: [u8; 2] = [0; 2];
+/// The length of a record, or the distance of its offset.
+const COUNT_BYTES_MAX: usize = 5;
+/// One growing buffer would leave as many freed bytes behind as it holds, which the budget does not count.
+const SEGMENT_BYTES: usize = 64 << 10;
 
 /// What the cluster has added to a record.
 #[derive(Clone, Copy)]
@@ -24,6 +28,10 @@ pub(in crate::kafka) struct Stamp {
 
 #[derive(Default)]
 pub(in crate::kafka) struct BatchWriter {
+    /// Each has whole batches, and exceeds [`SEGMENT_BYTES`] only for one record.
+    segments: Vec<Vec<u8>>,
+    segments_bytes: usize,
+    /// The segment that it writes.
     bytes: Vec<u8>,
     open: Option<OpenBatch>,
     /// The last sender, and its id in hexadecimal digits.
@@ -41,11 +49,11 @@ struct OpenBatch {
 
 impl BatchWriter {
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        self.segments_bytes + self.bytes.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.len() == 0
     }
 
     /// Adds a record, if `fits` accepts the length of all batches with it. Returns whether it did.
@@ -57,21 +65,29 @@ impl BatchWriter {
         fits: impl FnOnce(usize) -> bool,
     ) -> bool {
         let kept = || headers().filter(|(name, _)| *name != SENDER);
-        let next = |it: &OpenBatch| (it.first_offset + u64::from(it.count), it.time_ms);
-        let continued = self
-            .open
-            .filter(|it| next(it) == (stamp.offset, stamp.time_ms));
-        let delta = continued.map_or(0, |it| it.count as usize);
-        let (mut count, mut length) = (1, ZEROS.len() + count_bytes(delta));
+        let mut count = 1;
+        let mut length = ZEROS.len();
         for (name, value) in kept() {
             count += 1;
             length += field_bytes(Some(name.as_bytes())) + field_bytes(value);
         }
         length += field_bytes(key) + field_bytes(value) + count_bytes(count);
         length += field_bytes(Some(SENDER.as_bytes())) + 1 + 2 * size_of::<ClientId>();
+        let bytes_max = HEADER_BYTES + 2 * COUNT_BYTES_MAX + length;
+        let has_room = self.bytes.len() + bytes_max <= SEGMENT_BYTES;
+        let next = |it: &OpenBatch| (it.first_offset + u64::from(it.count), it.time_ms);
+        let continued = self
+            .open
+            .filter(|it| has_room && next(it) == (stamp.offset, stamp.time_ms));
+        let delta = continued.map_or(0, |it| it.count as usize);
+        length += count_bytes(delta);
         let header_bytes = continued.map_or(HEADER_BYTES, |_| 0);
         if !fits(self.len() + header_bytes + count_bytes(length) + length) {
             return false;
+        }
+        if !has_room {
+            self.end_segment();
+            self.bytes.reserve_exact(bytes_max.max(SEGMENT_BYTES));
         }
         if continued.is_none() {
             self.begin(stamp.offset, stamp.time_ms);
@@ -102,15 +118,23 @@ impl BatchWriter {
         self.begin(offset - 1, time_ms);
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
+    pub fn finish(mut self) -> Vec<Vec<u8>> {
+        self.end_segment();
+        self.segments
+    }
+
+    fn end_segment(&mut self) {
         self.close();
-        self.bytes
+        if !self.bytes.is_empty() {
+            self.segments_bytes += self.bytes.len();
+            self.segments.push(std::mem::take(&mut self.bytes));
+        }
     }
 
     fn begin(&mut self, first_offset: u64, time_ms: u64) {
         self.close();
         self.open = Some(OpenBatch {
-            start: self.len(),
+            start: self.bytes.len(),
             first_offset,
             time_ms,
             count: 0,
