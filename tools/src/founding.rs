@@ -63,7 +63,8 @@ impl KafkaFlag {
         if !self.kafka {
             return Ok(());
         }
-        let (version, needed) = (heritage.version, Rule::Groups.since());
+        let version = heritage.version;
+        let needed = Rule::Groups.since();
         ensure!(
             Rule::Groups.holds_in(version),
             Failure(

@@ -23,7 +23,8 @@ pub(super) async fn check(sessions: &SessionPool) -> Result<(), String> {
 }
 
 fn check_epoch(client: &Client) -> Result<(), String> {
-    let (version, needed) = (client.configuration().version(), Rule::Groups.since());
+    let version = client.configuration().version();
+    let needed = Rule::Groups.since();
     if version < needed {
         return Err(format!(
             "this needs protocol version {needed}, and the cluster has version {version}; ask the admins for `twostep cluster set version={needed}`"

@@ -160,7 +160,8 @@ impl Port {
             };
             let (reader, writer) = stream.into_split();
             let peer = OpenPeer::new(writer, address, slot);
-            let (port, alive) = (Arc::clone(self), connections.subscribe());
+            let port = Arc::clone(self);
+            let alive = connections.subscribe();
             tokio::spawn(async move {
                 let open = &port.broker.metrics.connections;
                 open.inc();

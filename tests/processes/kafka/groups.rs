@@ -34,7 +34,9 @@ fn join(wire: &mut Wire) -> Member {
         .text("consumer");
     let mut answer = wire.ask(11, 0, &head.i32(1).text("range").bytes(b"wish"));
     assert_eq!(answer.i16(), 0);
-    let (generation, _protocol, leader) = (answer.i32(), answer.text(), answer.text());
+    let generation = answer.i32();
+    let _protocol = answer.text();
+    let leader = answer.text();
     let member = (generation, leader);
     let mut answer = wire.ask(
         14,
@@ -145,7 +147,8 @@ fn waiting_commits_merge_into_the_newest_and_none_outlives_its_connection() {
 fn a_coordinator_that_was_frozen_beyond_its_lease_moves_nothing_and_an_orderly_stop_hands_over() {
     let mut testnet = Testnet::running(4, ORDER);
     let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, ""));
-    let (mut old, mut new) = (first.connect(), second.connect());
+    let mut old = first.connect();
+    let mut new = second.connect();
     let mut both = vec![first.port, second.port];
     both.sort_unstable();
     assert_eq!(new.brokers(), (both, first.port));

@@ -29,7 +29,8 @@ impl Gateway {
 
     fn of(testnet: &mut Testnet, client: &Path, flags: &str) -> Gateway {
         let port = base_port(2);
-        let (http, client) = (port + 1, client.display());
+        let http = port + 1;
+        let client = client.display();
         let mut command = twostep(&format!(
             "gateway --cluster {client} --kafka localhost:{port} --http 127.0.0.1:{http} {flags}"
         ));

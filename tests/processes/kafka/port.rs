@@ -12,7 +12,8 @@ const API_VERSIONS: i16 = 18;
 
 /// A request for the group `g`, or for our partition.
 fn body_of(api: i16, version: i16) -> Body {
-    let (body, since) = (Body::default(), |first: i16| version >= first);
+    let body = Body::default();
+    let since = |first: i16| version >= first;
     let flag = |it: Body| it.raw(&[0]);
     match api {
         PRODUCE => produce(PLAIN, &["a"], 1, 20_000),
@@ -77,7 +78,9 @@ fn each_advertised_version_gets_an_answer() {
     let mut answer = wire.ask(API_VERSIONS, 99, &Body::default());
     assert_eq!((answer.i16(), answer.i32()), (35, 20));
     for _ in 0..20 {
-        let (api, first, last) = (answer.i16(), answer.i16(), answer.i16());
+        let api = answer.i16();
+        let first = answer.i16();
+        let last = answer.i16();
         for version in (first..=last).filter(|it| api != PRODUCE || *it >= 3) {
             wire.ask(api, version, &body_of(api, version));
         }

@@ -125,7 +125,8 @@ impl Fields {
 
     /// −1 counts as 0.
     fn varint(&mut self) -> usize {
-        let (mut zigzag, mut shift) = (0, 0);
+        let mut zigzag = 0;
+        let mut shift = 0;
         loop {
             let byte = usize::from(self.raw(1)[0]);
             zigzag |= (byte & 127) << shift;
@@ -240,7 +241,8 @@ impl Wire {
             for _ in 0..batch.skip(8 + 2 + 4).i32() {
                 let length = batch.varint();
                 let mut record = Fields(batch.raw(length), 0);
-                let (delta, key_bytes) = (record.skip(2).varint(), record.varint());
+                let delta = record.skip(2).varint();
+                let key_bytes = record.varint();
                 let value_bytes = record.skip(key_bytes).varint();
                 let value = String::from_utf8(record.raw(value_bytes)).unwrap();
                 (fetched.records).push((first + i64::try_from(delta).unwrap(), time, value));
@@ -283,7 +285,8 @@ impl Wire {
     pub fn brokers(&mut self) -> (Vec<u16>, u16) {
         let mut answer = self.ask(METADATA, 0, &Body::default().i32(0));
         let brokers = Vec::from_iter((0..answer.i32()).map(|_| {
-            let (id, _host) = (answer.i32(), answer.text());
+            let id = answer.i32();
+            let _host = answer.text();
             (id, u16::try_from(answer.i32()).unwrap())
         }));
         assert_eq!(

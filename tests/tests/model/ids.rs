@@ -81,7 +81,8 @@ impl State {
                 }
             }
             None if self.expired_in > join.seen && omitted != Omitted::DateOfExpiry => {
-                let (seen, life) = (self.decree, self.life);
+                let seen = self.decree;
+                let life = self.life;
                 let again = Join { seen, life, ..join };
                 self.joins.extend(is_awaited.then_some(again));
                 return Ok(self);

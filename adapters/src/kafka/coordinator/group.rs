@@ -139,7 +139,8 @@ impl<W> Group<W> {
         if let Err(error) = self.check_join(id, &join) {
             return self.answers.push((waiter, Err(error)));
         }
-        let (id, profile) = (id.clone(), join.profile);
+        let id = id.clone();
+        let profile = join.profile;
         if matches!(join.id, MemberId::Promised(_)) {
             self.promised.insert(id, now + profile.session);
             return (self.answers).push((waiter, Err(ResponseError::MemberIdRequired)));

@@ -176,10 +176,14 @@ proptest! {
         steps in prop::collection::vec((0..9_u8, 0..3_usize, 0..8_i32), 1..120),
     ) {
         let mut scene = Scene::default();
-        let (mut newest, mut fenced, mut unanswered) = (0, 0, 0_usize);
-        let (mut fences, mut owners) = (Vec::new(), BTreeMap::new());
+        let mut newest = 0;
+        let mut fenced = 0;
+        let mut unanswered = 0_usize;
+        let mut fences = Vec::new();
+        let mut owners = BTreeMap::new();
         for (kind, member, age) in steps {
-            let (name, generation) = (["a", "b", "c"][member], newest - age / 7);
+            let name = ["a", "b", "c"][member];
+            let generation = newest - age / 7;
             unanswered += usize::from(kind < 4);
             match kind {
                 0 | 1 => scene.join(name),

@@ -63,7 +63,8 @@ pub(in crate::kafka) async fn list_offsets(
 }
 
 async fn list(broker: &Broker, time_ms: i64) -> Listed {
-    let (client, offsets) = (broker.client(), &broker.offsets);
+    let client = broker.client();
+    let offsets = &broker.offsets;
     let found = match time_ms {
         LATEST => offsets.fresh_end(client).await,
         EARLIEST => offsets.beginning(client).await,
@@ -74,7 +75,8 @@ async fn list(broker: &Broker, time_ms: i64) -> Listed {
 }
 
 async fn first_since(broker: &Broker, time_ms: u64) -> Listed {
-    let (client, offsets) = (broker.client(), &broker.offsets);
+    let client = broker.client();
+    let offsets = &broker.offsets;
     let time = Timestamp(time_ms.saturating_mul(1_000_000));
     let turn = broker.order.large_reads.acquire().await;
     let offset = match decree_before(&broker.order.sessions, time).await {

@@ -21,7 +21,8 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub async fn open(broker: &'a Broker, offset: u64) -> Result<Reader<'a>, ResponseError> {
-        let (client, offsets) = (broker.client(), &broker.offsets);
+        let client = broker.client();
+        let offsets = &broker.offsets;
         let end = offsets.served_end(client).await.map_err(error_of)?;
         let found = match offsets.known_place(offset) {
             _ if offset == end.offset => end.place,

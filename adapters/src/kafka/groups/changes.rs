@@ -53,7 +53,8 @@ pub(super) async fn change(
     name: &str,
     plan: impl Fn(&mut Group<Waiter>, Duration) -> Result<Action, ResponseError>,
 ) -> Result<bool, ResponseError> {
-    let (coordinator, sessions) = (&broker.coordinator, &broker.order.sessions);
+    let coordinator = &broker.coordinator;
+    let sessions = &broker.order.sessions;
     let is_drained = coordinator.is_drained.read().await;
     let deadline = Instant::from_std(sessions.deadline());
     while !*is_drained && Instant::now() < deadline {

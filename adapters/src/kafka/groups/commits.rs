@@ -155,7 +155,8 @@ async fn store(
 
 /// The group holds the order behind this place. Kafka stores any offset, so each has one.
 async fn place_before(broker: &Broker, offset: i64) -> Result<Place, ResponseError> {
-    let (offsets, beginning) = (&broker.offsets, Place::behind(Decree::NONE));
+    let offsets = &broker.offsets;
+    let beginning = Place::behind(Decree::NONE);
     let Ok(offset) = u64::try_from(offset) else {
         return Ok(beginning);
     };

@@ -77,7 +77,8 @@ pub(in crate::kafka) async fn sync(
     request: &Request,
 ) -> Result<Answer, Close> {
     let asked = request.decode::<SyncGroupRequest>()?;
-    let (name, id) = (asked.group_id.to_string(), asked.member_id.to_string());
+    let name = asked.group_id.to_string();
+    let id = asked.member_id.to_string();
     let generation = asked.generation_id;
     // A copy, so that a member does not keep the whole frame.
     let assignments = asked.assignments.into_iter();

@@ -110,7 +110,8 @@ impl<'a> Ids<'a> {
         (turn, patience): (&mut Turn<T>, Duration),
     ) -> Outcome {
         let outcome = async {
-            let (records, name) = (records?, name_of(identity.id));
+            let records = records?;
+            let name = name_of(identity.id);
             let mut content = Content::default();
             content.wants_time = true;
             records.add_to(&mut content);

@@ -96,7 +96,9 @@ impl<'a> Producers<'a> {
             _ => Err(ResponseError::InvalidRequiredAcks),
         };
         let mut finder = self.broker.finder();
-        let (mut response, mut found, mut entries) = (ProduceResponse::default(), None, 0);
+        let mut response = ProduceResponse::default();
+        let mut found = None;
+        let mut entries = 0;
         for topic in asked.topic_data {
             let mut partitions = Vec::new();
             for partition in topic.partition_data {

@@ -64,7 +64,8 @@ impl PlainBatches {
     /// The oldest batch, and those that fit behind it.
     fn take(&self, may_merge: bool) -> Vec<Waiting> {
         let mut waiting = self.waiting();
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         let fitting = waiting.iter().take_while(|next| {
             bytes += next.records.bytes_max();
             count += next.records.count();

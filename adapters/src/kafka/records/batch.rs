@@ -43,7 +43,8 @@ impl Batch {
         let mut header = bytes
             .get(size_of::<i64>()..CHECKED_FROM)
             .ok_or(Flaw::Corrupt)?;
-        let (length, _leader_epoch) = (header.get_u32() as usize, header.get_i32());
+        let length = header.get_u32() as usize;
+        let _leader_epoch = header.get_i32();
         if header.get_i8() != MAGIC {
             return malformed("only batches of format 2 are supported");
         }
@@ -55,9 +56,12 @@ impl Batch {
             return Err(Flaw::Corrupt);
         }
         let mut header = checked;
-        let (attributes, last_delta) = (header.get_i16(), header.get_i32());
+        let attributes = header.get_i16();
+        let last_delta = header.get_i32();
         header.advance(2 * size_of::<i64>());
-        let (id, epoch, sequence) = (header.get_i64(), header.get_i16(), header.get_i32());
+        let id = header.get_i64();
+        let epoch = header.get_i16();
+        let sequence = header.get_i32();
         let count = header.get_i32();
         if COUNTED_FROM + length < bytes.len() {
             return malformed("a request has only one batch for a partition");

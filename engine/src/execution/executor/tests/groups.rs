@@ -237,7 +237,8 @@ fn a_renewal_beside_an_append_keeps_its_tentative_answer_and_version_4_has_no_gr
         learner.bundle(&mut callers[0], RequestKind::Admin, &renewal),
         learner.bundle(&mut callers[1], RequestKind::Operation, b"tea"),
     ];
-    let (decree, batch) = (learner.executor.executed().next(), learner.batch(&bundles));
+    let decree = learner.executor.executed().next();
+    let batch = learner.batch(&bundles);
     let early = super::tentative::ask(&mut learner.executor, decree.0, &batch).unwrap();
     let decided = lines(learner.executor.execute(decree, &batch).replies);
     assert!(early.len() == 1 && decided.len() == 2 && decided.contains(&early[0]));

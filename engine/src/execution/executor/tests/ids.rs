@@ -156,7 +156,8 @@ fn a_tentative_answer_has_the_time_of_the_final_one() {
     let (generation, _) = join(&mut learner, "id", 0, 0).unwrap();
     let mut caller = learner.open(WRITER);
     let bundle = learner.bundle(&mut caller, RequestKind::Admin, &call_of(generation, 0));
-    let (decree, batch) = (learner.executor.executed().next(), learner.batch(&[bundle]));
+    let decree = learner.executor.executed().next();
+    let batch = learner.batch(&[bundle]);
     let early = super::tentative::ask(&mut learner.executor, decree.0, &batch);
     assert_eq!(
         early,
