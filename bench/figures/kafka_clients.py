@@ -36,7 +36,10 @@ def one_round(brokers: Brokers) -> Rows:
         rows[f"twostep; {label}"] = through_gateway(brokers, shape)
         rows[f"Kafka; {label}"] = loads.speed_of(brokers.measure(shape, False))
         rows[f"Kafka, flushed; {label}"] = loads.speed_of(brokers.measure(shape, True))
-    return rows | {f"twostep; {label}": through_gateway(brokers, shape) for label, shape in CROWD.items()}
+    for label, shape in CROWD.items():
+        rows[f"twostep; {label}"] = through_gateway(brokers, shape)
+        rows[f"Kafka; {label}"] = loads.speed_of(brokers.measure(shape, False))
+    return rows
 
 
 def figures() -> Rows:
