@@ -39,7 +39,9 @@ def commit_for_kafka(port: int, offset: int) -> int:
     request = struct.pack(">hhihh1sihqih5siiqh", 8, 2, 0, 0, 1, b"g", -1, 0, -1, 1, 5, b"order", 1, 0, offset, 0)
     with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection, connection.makefile("rb") as answer:
         connection.sendall(struct.pack(">i", len(request)) + request)
-        return int.from_bytes(answer.read(int.from_bytes(answer.read(4)))[-2:])
+        (length,) = struct.unpack(">i", answer.read(4))
+        (error,) = struct.unpack(">h", answer.read(length)[-2:])
+        return int(error)
 
 
 class Producer:
