@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tempfile::TempDir;
 use twostep_bench::__private::{self as launcher, Process};
@@ -282,8 +282,15 @@ impl Testnet {
         drop(self.nodes[node].take().expect("it runs"));
     }
 
+    /// It waits until `STOP` has taken effect. Until then, other threads of the process still take requests.
     pub fn signal(&self, node: usize, by: Signal) {
-        self.nodes[node].as_ref().expect("it runs").signal(by);
+        let process = self.nodes[node].as_ref().expect("it runs");
+        process.signal(by);
+        if by == Signal::STOP {
+            let id = Pid::from_raw(process.id().cast_signed()).unwrap();
+            let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(id), until).unwrap();
+        }
     }
 
     /// Starts these nodes again and waits until all are ready.
