@@ -69,6 +69,7 @@ fn the_version_names_commit_features_and_formats() {
     let (features, formats) = rest.split_once("; formats: ").unwrap();
     assert_eq!(features.contains("redis"), cfg!(feature = "redis"));
     assert_eq!(features.contains("abci"), cfg!(feature = "abci"));
+    assert!(features.contains("kafka"));
     let protocol = twostep_engine::configuration::PROTOCOL_VERSION;
     assert!(formats.starts_with(&format!("protocol {protocol}, wire ")));
 }

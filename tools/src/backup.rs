@@ -207,13 +207,8 @@ pub fn faults_in_words(source: &Source) -> String {
 /// Says what a backup without damage has.
 pub fn describe(source: &Source) {
     let configuration = &source.cluster().configuration;
-    let lacking: u64 = source.gaps().iter().map(|gap| gap.end - gap.start).sum();
-    let remark = match lacking {
-        0 => String::new(),
-        count => format!(", but it lacks {count} decrees"),
-    };
     print_line!(
-        "{}: verified, {} bytes after decree {} in epoch {} of cluster {}{remark}",
+        "{}: verified, {} bytes after decree {} in epoch {} of cluster {}",
         source.folder.display(),
         source.state_bytes,
         source.start().decree,

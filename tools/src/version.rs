@@ -2,8 +2,9 @@
 
 use twostep_engine::{configuration, journal};
 
-const FEATURES: [(&str, bool); 5] = [
+const FEATURES: [(&str, bool); 6] = [
     ("abci", cfg!(feature = "abci")),
+    ("kafka", cfg!(feature = "kafka")),
     ("lab", cfg!(feature = "lab")),
     ("ops", cfg!(feature = "ops")),
     ("redis", cfg!(feature = "redis")),

@@ -67,7 +67,8 @@ pub async fn run(connection: &Connection, pool: &SessionPool, as_json: bool) -> 
         print_line!("node {node} does not answer");
     }
     if let Some(waiting) = waiting? {
-        print_line!("a membership change is in progress");
+        // Scripts wait until this line vanishes.
+        print_line!("a change of the nodes is under way");
         for line in waiting.obstacles(cluster, transport) {
             print_line!("{line}");
         }
