@@ -214,6 +214,9 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
         kafka.is_none() || machine != Some(MachineKind::Abci),
         "--kafka: the cluster runs an ABCI application, whose appends have no offsets; use its RPC"
     );
+    if let Some(port) = &kafka {
+        port.check(&sessions).await?;
+    }
     if let Some(listener) = redis {
         let address = listener.local_addr()?;
         match connection::check_store(sessions.client(), machine).await {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use tokio::time::Instant;
 use twostep_engine::Client;
 
 use super::coordinator::Coordinator;
-use super::lease::Lease;
+use super::lease::{Lease, SERVED_WITHIN};
 use super::metrics::KafkaMetrics;
 use super::offsets::Offsets;
 use crate::order::Order;
@@ -36,6 +37,11 @@ impl Broker {
             topic: &self.topic,
             is_found: false,
         }
+    }
+
+    /// For a search in the order, which must also succeed without a quorum.
+    pub fn search_deadline(&self) -> Instant {
+        Instant::from_std(self.order.sessions.deadline()).max(Instant::now() + SERVED_WITHIN)
     }
 
     /// Waits until the gateway stops.

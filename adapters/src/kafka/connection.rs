@@ -54,8 +54,17 @@ struct Connection<'a> {
     producers: Producers<'a>,
     fetches: Fetches,
     commits: Commits,
-    /// Whether the client has sent its last request.
-    is_closing: watch::Sender<bool>,
+    reading: watch::Sender<Reading>,
+}
+
+/// Whether the connection reads further requests.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Reading {
+    GoesOn,
+    /// The gateway stops, and the client still waits for its answers.
+    IsStopped,
+    /// The client has hung up, or has sent a malformed request.
+    IsAbandoned,
 }
 
 struct Arrival {
@@ -90,7 +99,7 @@ pub(super) async fn serve(
         producers: Producers::new(broker),
         fetches,
         commits: Commits::default(),
-        is_closing: watch::Sender::new(false),
+        reading: watch::Sender::new(Reading::GoesOn),
     };
     let mut turns = Turns::new(output);
     let ended = {
@@ -155,8 +164,11 @@ impl Connection<'_> {
                 match std::task::ready!(arrivals.poll_next_unpin(context)) {
                     Some(Ok(arrival)) => in_flight.push(self.handle(arrival, turns.take())),
                     last => {
+                        self.reading.send_replace(match last {
+                            None => Reading::IsStopped,
+                            Some(_) => Reading::IsAbandoned,
+                        });
                         end = Some(last.transpose().map(drop));
-                        self.is_closing.send_replace(true);
                     }
                 }
             }
@@ -214,7 +226,7 @@ impl Connection<'_> {
             (Some(answer), _) => self.send(request, &answer?, output).await?,
             (_, Some(commit)) => {
                 let answer = Box::pin(async { Ok(commit.answer(self.broker, request).await) });
-                let answer = self.unless_closing(answer).await?;
+                let answer = self.until(Reading::IsAbandoned, answer).await?;
                 self.send(request, &answer, output).await?;
             }
             _ => Box::pin(self.answer(request, output)).await?,
@@ -228,7 +240,7 @@ impl Connection<'_> {
         let answer = match request.api {
             ApiKey::Fetch => {
                 let (answer, _room) = self
-                    .unless_closing(self.fetches.fetch(broker, request))
+                    .until(Reading::IsStopped, self.fetches.fetch(broker, request))
                     .await?;
                 return self.send(request, &answer, output).await;
             }
@@ -242,10 +254,10 @@ impl Connection<'_> {
             ApiKey::ListOffsets => Box::pin(fetching::list_offsets(broker, request)).await?,
             ApiKey::JoinGroup => {
                 let joined = Box::pin(groups::join(broker, request, self.address));
-                self.unless_closing(joined).await?
+                self.until(Reading::IsStopped, joined).await?
             }
             ApiKey::SyncGroup => {
-                self.unless_closing(Box::pin(groups::sync(broker, request)))
+                self.until(Reading::IsStopped, Box::pin(groups::sync(broker, request)))
                     .await?
             }
             ApiKey::LeaveGroup => Box::pin(groups::leave(broker, request)).await?,
@@ -257,7 +269,7 @@ impl Connection<'_> {
         };
         let mut charge = self.memory.charge();
         if !charge
-            .cover(answer.frame_bytes(), Within::Whole, self.deadline())
+            .cover_answer(answer.frame_bytes(), self.deadline())
             .await
         {
             return Err(Close::Because(USED_UP.to_owned()));
@@ -276,12 +288,13 @@ impl Connection<'_> {
     }
 
     /// For requests that may wait for long, and that a client repeats after the end of its connection.
-    async fn unless_closing<T>(
+    async fn until<T>(
         &self,
+        end: Reading,
         work: impl Future<Output = Result<T, Close>>,
     ) -> Result<T, Close> {
-        let mut is_closing = self.is_closing.subscribe();
-        let closes = async { drop(is_closing.wait_for(|it| *it).await) };
+        let mut reading = self.reading.subscribe();
+        let closes = async { drop(reading.wait_for(|it| *it >= end).await) };
         match select(pin!(work), pin!(closes)).await {
             Either::Left((ended, _)) => ended,
             Either::Right(_) => Err(Close::Quietly),

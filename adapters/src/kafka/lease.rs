@@ -24,7 +24,7 @@ const FRESH_FOR: Duration = Duration::from_millis(500);
 const REFRESHED_WITHIN: Duration = Duration::from_millis(250);
 const TAKEN_WITHIN: Duration = Duration::from_secs(2);
 /// A read without a quorum first waits for the silent learners, so a short `--timeout` would not cover it.
-const SERVED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const SERVED_WITHIN: Duration = Duration::from_secs(10);
 /// After this time, an orderly stop leaves its lease to lapse.
 const LEFT_WITHIN: Duration = Duration::from_secs(2);
 

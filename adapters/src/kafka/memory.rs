@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use crate::budget::{Account, FREE_BYTES, bytes_max};
@@ -18,6 +19,10 @@ pub(super) const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// What the answers of all consumers hold, beyond the free bytes of each.
 static RECORD_BYTES: AtomicUsize = AtomicUsize::new(0);
+/// How many charges wait for room.
+static WAITERS: AtomicUsize = AtomicUsize::new(0);
+/// An answer exists before the budget covers it. Those that wait for room share this many bytes.
+static WAITING_ANSWERS: Semaphore = Semaphore::const_new(16 << 20);
 
 #[derive(Clone)]
 pub(super) struct Memory(Arc<Mutex<Held>>);
@@ -40,6 +45,14 @@ pub(super) struct RecordCharge(pub Charge);
 pub(super) enum Within {
     Half,
     Whole,
+}
+
+/// It counts in [`WAITERS`] until it drops.
+struct Waiter;
+
+/// Whether any request or answer waits for room.
+pub(super) fn is_short() -> bool {
+    WAITERS.load(Relaxed) > 0
 }
 
 impl Memory {
@@ -94,9 +107,20 @@ impl Charge {
             if Instant::now() >= deadline {
                 return false;
             }
+            let _waiter = Waiter::new();
             sleep(RETRY_EVERY).await;
         }
         true
+    }
+
+    /// The same for an answer that exists already. It fails at once if too many others wait.
+    #[must_use]
+    pub async fn cover_answer(&mut self, bytes: usize, deadline: Instant) -> bool {
+        if self.try_cover(bytes, Within::Whole) {
+            return true;
+        }
+        let waiting = WAITING_ANSWERS.try_acquire_many(bytes.try_into().unwrap_or(u32::MAX));
+        waiting.is_ok() && self.cover(bytes, Within::Whole, deadline).await
     }
 }
 
@@ -117,6 +141,19 @@ impl RecordCharge {
 
     fn counted(&self) -> usize {
         self.0.bytes.saturating_sub(FREE_BYTES)
+    }
+}
+
+impl Waiter {
+    fn new() -> Waiter {
+        WAITERS.fetch_add(1, Relaxed);
+        Waiter
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        WAITERS.fetch_sub(1, Relaxed);
     }
 }
 

@@ -60,11 +60,19 @@ struct Port {
 }
 
 impl KafkaService {
-    /// Serves `listener` until [`end`](Self::end). It shares its followers and its metrics with `http`,
-    /// which must be connected.
+    /// Call this before [`start`](Self::start).
     ///
     /// # Errors
     /// Says what admins must change, if the cluster cannot serve Kafka's clients.
+    ///
+    /// # Cancel safety
+    /// It changes nothing.
+    pub async fn check(sessions: &SessionPool) -> Result<(), String> {
+        requirements::check(sessions).await
+    }
+
+    /// Serves `listener` until [`end`](Self::end). It shares its followers and its metrics with `http`,
+    /// which must be connected.
     ///
     /// # Cancel safety
     /// After a drop, the service may still run.
@@ -73,8 +81,7 @@ impl KafkaService {
         options: KafkaOptions,
         sessions: &Arc<SessionPool>,
         http: Option<&HttpService>,
-    ) -> Result<KafkaService, String> {
-        requirements::check(sessions).await?;
+    ) -> KafkaService {
         let own = || {
             Order::new(
                 Arc::clone(sessions),
@@ -103,7 +110,7 @@ impl KafkaService {
         });
         let task = tokio::spawn(port.run(listener));
         broker.lease.refresh(REGISTERED_WITHIN).await;
-        Ok(KafkaService { broker, task })
+        KafkaService { broker, task }
     }
 
     /// Gives the lease up, and waits for the answers to the batches and commits that it has taken.

@@ -13,17 +13,19 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, timeout};
 
 use super::api::Close;
-use super::memory::{Charge, Memory, Within};
+use super::memory::{Charge, Memory, Within, is_short};
 use super::tls::Tls;
 use crate::budget::USED_UP;
 use crate::peer::Peer;
 
 pub(super) const FRAME_BYTES_MAX: usize = 16 << 20;
 const BUFFER_BYTES: usize = 2 << 10;
-/// A frame gets its memory only after this much has arrived, so a false length takes none.
+/// A frame gets its memory only after this much has arrived, so most false lengths take none.
 const BEGINNING_BYTES: usize = 8 << 10;
 /// How long a frame may wait for its next bytes, or for memory.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// While others wait for memory, a frame may pause only this long, and take only [`PATIENCE`] in all.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 const LINGER: Duration = Duration::from_secs(1);
 /// The first bytes of a TLS handshake, read as a length.
 const TLS_HELLO: u32 = 0x1603;
@@ -99,13 +101,25 @@ impl Input {
 
     async fn fill(&mut self, frame: &mut Vec<u8>, length: usize) -> Result<(), Close> {
         frame.reserve_exact(length - frame.len());
+        let mut waited = Duration::ZERO;
+        let mut paused = Duration::ZERO;
         while let missing @ 1.. = length - frame.len() {
-            let mut room = frame.limit(missing);
-            let late = |_| Close::Because("the rest of its request did not arrive".to_owned());
-            let read = timeout(PATIENCE, self.0.read_buf(&mut room)).await;
-            if read.map_err(late)?? == 0 {
-                return Err(Close::Quietly);
+            let is_slow = paused >= PAUSE_MAX || waited >= PATIENCE;
+            if is_slow && length > BEGINNING_BYTES && is_short() {
+                let why = "its request arrives too slowly, and other requests need its memory";
+                return Err(Close::Because(why.to_owned()));
             }
+            if paused >= PATIENCE {
+                let why = "the rest of its request did not arrive";
+                return Err(Close::Because(why.to_owned()));
+            }
+            let began = Instant::now();
+            match timeout(PAUSE_MAX, self.0.read_buf(&mut frame.limit(missing))).await {
+                Ok(Ok(1..)) => paused = Duration::ZERO,
+                Ok(_) => return Err(Close::Quietly),
+                Err(_) => paused += PAUSE_MAX,
+            }
+            waited += began.elapsed();
         }
         Ok(())
     }

@@ -1,12 +1,16 @@
 //! Groups, and the lease of their coordinator.
 
-use rustix::process::Signal;
+use std::net::TcpStream;
 
-use super::wire::{Body, PLAIN, Wire};
+use rustix::process::Signal;
+use twostep_engine::Cursor;
+
+use super::wire::{Body, Fields, PLAIN, Wire};
 use super::{Gateway, ORDER};
+use crate::clients::administer;
 use crate::order::executed;
 use crate::order_http::request;
-use crate::support::{Testnet, eventually};
+use crate::support::{Testnet, eventually, run, twostep};
 
 const NOT_COORDINATOR: i16 = 16;
 const INVALID_GROUP: i16 = 24;
@@ -25,14 +29,22 @@ fn as_member(group: &str, member: &Member) -> Body {
     Body::default().text(group).i32(member.0).text(&member.1)
 }
 
-/// Joins the group `g` alone, and takes its assignment.
-fn join(wire: &mut Wire) -> Member {
+fn ask_to_join(wire: &mut Wire, wish: &[u8]) -> Fields {
     let head = Body::default()
         .text("g")
         .i32(60_000)
         .text("")
         .text("consumer");
-    let mut answer = wire.ask(11, 0, &head.i32(1).text("range").bytes(b"wish"));
+    wire.ask(11, 0, &head.i32(1).text("range").bytes(wish))
+}
+
+fn join(wire: &mut Wire) -> Member {
+    join_with(wire, b"wish")
+}
+
+/// Joins the group `g` alone, and takes its assignment.
+fn join_with(wire: &mut Wire, wish: &[u8]) -> Member {
+    let mut answer = ask_to_join(wire, wish);
     assert_eq!(answer.i16(), 0);
     let generation = answer.i32();
     let _protocol = answer.text();
@@ -114,6 +126,82 @@ fn a_group_is_a_named_consumer_that_may_stand_at_any_offset() {
     );
     assert_eq!((delete(&mut wire), committed(&mut wire).0), (0, -1));
     assert!(listed().0.is_null());
+}
+
+#[test]
+fn a_group_at_the_earliest_offset_holds_it_after_decrees_without_operations_have_expired() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "");
+    let get = |route: &str| -> serde_json::Value {
+        let (_, text) = request(gateway.http, &format!("GET {route}"), "", b"").unwrap();
+        text.parse().unwrap()
+    };
+    let mut wire = gateway.connect();
+    let large = "x".repeat(1 << 20);
+    assert_eq!(wire.produce((7, 0, 0), &[&large]), (0, 0));
+    wire.values_from(0);
+    let appended = executed(&testnet, 0);
+    // Repeats fill decrees, and have no operations.
+    (0..10).for_each(|_| assert_eq!(wire.produce((7, 0, 0), &[&large]), (0, 0)));
+    administer(&testnet, 0, "set retention=1s --yes").ok();
+    eventually("some repeats expire", || {
+        let oldest: Cursor = get("/order/end")["oldest"].as_str()?.parse().unwrap();
+        (oldest.decree.0 > appended).then_some(())
+    });
+    assert_eq!(commit(&mut wire, "g", &nobody(), 1), 0);
+    assert_eq!(get("/order/consumers")["consumers"][0]["is_overrun"], false);
+    assert_eq!(commit(&mut wire, "g", &nobody(), 0), 0);
+    assert_eq!(get("/order/consumers")["consumers"][0]["is_overrun"], true);
+}
+
+#[test]
+fn the_name_of_another_consumer_fails_before_a_member_joins() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let client = testnet.client(0);
+    run(twostep(&format!(
+        "consumers set g oldest --cluster {}",
+        client.display()
+    )))
+    .ok();
+    let gateway = Gateway::start(&mut testnet, "");
+    assert_eq!(
+        ask_to_join(&mut gateway.connect(), b"").i16(),
+        INVALID_GROUP
+    );
+    gateway.wait_log("choose another group.id");
+}
+
+#[test]
+fn large_answers_do_not_pile_up_while_they_wait_for_memory() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--memory 64MiB --timeout 300s");
+    let mut member = gateway.connect();
+    join_with(&mut member, &vec![0; 6 << 20]);
+    let _unread = Vec::from_iter((0..20).map(|_| {
+        let mut wire = gateway.connect();
+        wire.send(15, 0, &Body::default().i32(1).text("g"));
+        wire
+    }));
+    gateway.wait_log("memory for clients is used up");
+}
+
+#[test]
+fn an_orderly_stop_answers_the_commit_in_flight() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--timeout 30s");
+    let mut wire = gateway.connect();
+    wire.produce(PLAIN, &["a", "b"]);
+    wire.values_from(0);
+    assert_eq!(commit(&mut wire, "g", &nobody(), 1), 0);
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    send_commit(&mut wire, "g", &nobody(), 2);
+    gateway.connect().brokers();
+    testnet.signal(gateway.process, Signal::TERM);
+    eventually("it stops listening", || {
+        TcpStream::connect(("127.0.0.1", gateway.port)).err()
+    });
+    (2..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    assert_eq!(wire.answer().partition().i16(), 0);
 }
 
 #[test]

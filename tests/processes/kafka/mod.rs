@@ -48,12 +48,11 @@ impl Gateway {
     }
 
     fn wait_log(&self, text: &str) {
-        eventually(text, || {
-            fs::read_to_string(&self.log)
-                .unwrap()
-                .contains(text)
-                .then_some(())
-        });
+        eventually(text, || self.has_logged(text).then_some(()));
+    }
+
+    fn has_logged(&self, text: &str) -> bool {
+        fs::read_to_string(&self.log).unwrap().contains(text)
     }
 
     fn connect(&self) -> wire::Wire {

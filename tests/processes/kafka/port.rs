@@ -3,10 +3,12 @@
 use std::fs;
 use std::io::Write;
 
-use super::wire::{Body, FETCH, LIST_OFFSETS, METADATA, PLAIN, PRODUCE, Wire, produce};
+use super::wire::{
+    Body, FETCH, LIST_OFFSETS, METADATA, PLAIN, PRODUCE, Wire, produce, produce_stored,
+};
 use super::{Gateway, ORDER};
 use crate::clients::administer;
-use crate::support::{Testnet, run, twostep};
+use crate::support::{Testnet, eventually, run, twostep};
 
 const API_VERSIONS: i16 = 18;
 
@@ -116,6 +118,46 @@ fn a_malformed_frame_ends_only_its_connection_and_a_false_length_takes_no_memory
 }
 
 #[test]
+fn a_request_that_stops_halfway_loses_its_memory_to_one_that_waits() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--memory 32MiB");
+    let mut stopped = gateway.connect();
+    let beginning = Body::default().i32(16 << 20).raw(&[0; 9000]);
+    stopped.stream.write_all(&beginning.0).unwrap();
+    let value = "x".repeat(200_000);
+    eventually("a batch needs that memory", || {
+        assert_eq!(gateway.connect().produce(PLAIN, &[&value]).0, 0);
+        gateway
+            .has_logged("other requests need its memory")
+            .then_some(())
+    });
+    assert!(stopped.is_closed());
+}
+
+#[test]
+fn a_batch_that_is_slow_to_decompress_delays_no_other_connection() {
+    const GZIP: i16 = 1;
+    const INVALID_RECORD: i16 = 87;
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "");
+    let head = Body::default().raw(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
+    // Each five bytes are four empty blocks, and the decoder builds its tables for each of them.
+    let empty = head.raw(&[0x02, 0x08, 0x20, 0x80, 0x00].repeat(20_000));
+    let mut slow = gateway.connect();
+    let mut other = gateway.connect();
+    slow.send(
+        PRODUCE,
+        8,
+        &produce_stored(PLAIN, (GZIP, 1, &empty.0), 1, 0),
+    );
+    for _ in 0..10 {
+        assert_eq!(other.ask(API_VERSIONS, 0, &Body::default()).i16(), 0);
+    }
+    assert!(!slow.has_answer());
+    assert_eq!(slow.produced().0, INVALID_RECORD);
+}
+
+#[test]
 fn only_a_password_that_holds_opens_the_port() {
     let mut testnet = Testnet::running(4, ORDER);
     let file = testnet.dir.path().join("password");
@@ -171,7 +213,9 @@ fn a_start_that_cannot_work_says_what_to_change() {
     start("--kafka 127.0.0.1:0 --kafka-topic a/b").refused("letters, digits");
     start(&format!("--kafka 127.0.0.1:0 {tls}")).refused("expected certificates in PEM format");
     let advice = "set request_bytes_max=2097152";
-    start("--kafka 127.0.0.1:0").refused(&format!("`twostep cluster {advice}`"));
+    let refused = start("--kafka 127.0.0.1:0 --http 127.0.0.1:0");
+    refused.refused(&format!("`twostep cluster {advice}`"));
+    assert!(!refused.stdout.contains("READY"));
     administer(&testnet, 0, &format!("{advice} --yes")).ok();
     let gateway = Gateway::start(&mut testnet, "");
     gateway.wait_log("`twostep cluster set operation_bytes_max=8388608`");

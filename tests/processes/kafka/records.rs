@@ -152,6 +152,41 @@ fn a_batch_that_arrives_after_a_failure_neither_sees_a_gap_nor_creates_the_id_ab
 }
 
 #[test]
+fn a_connection_goes_on_after_its_failed_batch_has_succeeded_at_another_gateway() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, ""));
+    let mut wire = first.connect();
+    let mut other = second.connect();
+    let id = other.new_id();
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    assert_eq!(
+        wire.send_batch((id, 0, 0), &["a"], 300).produced().0,
+        TIMED_OUT
+    );
+    (2..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    eventually("the other gateway appends it", || {
+        (other.produce((id, 0, 0), &["a"]).0 == 0).then_some(())
+    });
+    assert_eq!(wire.produce((id, 0, 1), &["b"]), (0, 1));
+}
+
+#[test]
+fn without_a_quorum_a_new_consumer_finds_its_offset_despite_a_short_timeout() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--timeout 2s");
+    let mut wire = gateway.connect();
+    for (sequence, value) in (0..).zip(["a", "b", "c"]) {
+        assert_eq!(wire.produce((7, 0, sequence), &[value]).0, 0);
+    }
+    testnet.wait_learners_equal();
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    let fetched = eventually("it reads", || {
+        Some(wire.fetch(2)).filter(|it| it.error == 0)
+    });
+    assert_eq!(fetched.records[0].2, "c");
+}
+
+#[test]
 fn a_gateway_that_cannot_read_sends_its_clients_to_another() {
     let mut testnet = Testnet::running(4, ORDER);
     let [first, second] = [0, 1].map(|_| Gateway::start(&mut testnet, "--timeout 1s"));

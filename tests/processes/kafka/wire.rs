@@ -187,6 +187,14 @@ impl Wire {
         matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset))
     }
 
+    /// It does not wait.
+    pub fn has_answer(&self) -> bool {
+        self.stream.set_nonblocking(true).unwrap();
+        let peeked = self.stream.peek(&mut [0]);
+        self.stream.set_nonblocking(false).unwrap();
+        peeked.is_ok()
+    }
+
     pub fn new_id(&mut self) -> i64 {
         let mut answer = self.ask(22, 1, &Body::default().i16(-1).i32(0));
         assert_eq!(answer.skip(4).i16(), 0);
@@ -303,20 +311,31 @@ impl Wire {
     }
 }
 
-pub fn produce(
-    (id, epoch, sequence): Identity,
-    values: &[&str],
-    acks: i16,
-    timeout_ms: i32,
-) -> Body {
-    let count = i32::try_from(values.len()).unwrap();
-    let header = Body::default().i16(0).i32(count - 1).i64(0).i64(0);
-    let mut checked = header.i64(id).i16(epoch).i32(sequence).i32(count);
+pub fn produce(identity: Identity, values: &[&str], acks: i16, timeout_ms: i32) -> Body {
+    let mut records = Body::default();
     for (delta, value) in values.iter().enumerate() {
         let record = Body(vec![0, 0]).varint(delta).raw(&[1]).varint(value.len());
         let record = record.raw(value.as_bytes()).varint(0);
-        checked = checked.varint(record.0.len()).raw(&record.0);
+        records = records.varint(record.0.len()).raw(&record.0);
     }
+    let count = values.len().try_into().unwrap();
+    produce_stored(identity, (0, count, &records.0), acks, timeout_ms)
+}
+
+/// For records in the form of this codec.
+pub fn produce_stored(
+    (id, epoch, sequence): Identity,
+    (codec, count, records): (i16, i32, &[u8]),
+    acks: i16,
+    timeout_ms: i32,
+) -> Body {
+    let header = Body::default().i16(codec).i32(count - 1).i64(0).i64(0);
+    let checked = header
+        .i64(id)
+        .i16(epoch)
+        .i32(sequence)
+        .i32(count)
+        .raw(records);
     let counted = Body::default()
         .i32(-1)
         .raw(&[2])

@@ -57,12 +57,17 @@ impl KafkaPort {
         Ok(Some(KafkaPort { listener, options }))
     }
 
+    /// Fails if the cluster cannot serve Kafka's clients.
+    pub async fn check(&self, sessions: &SessionPool) -> Result<()> {
+        let checked = KafkaService::check(sessions).await;
+        checked.map_err(|why| anyhow!("--kafka: {why}"))
+    }
+
     /// `http` must be connected.
     pub async fn serve(self, sessions: &Arc<SessionPool>, http: Option<&Http>) -> Result<Kafka> {
         let address = self.listener.local_addr()?;
         let http = http.map(Http::service);
         let service = KafkaService::start(self.listener, self.options, sessions, http).await;
-        let service = service.map_err(|why| anyhow!("--kafka: {why}"))?;
         print_line!("READY for Kafka clients at {address}");
         Ok(Kafka(service))
     }

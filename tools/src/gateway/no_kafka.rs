@@ -21,6 +21,10 @@ impl KafkaPort {
         Ok(None)
     }
 
+    pub async fn check(&self, _: &SessionPool) -> Result<()> {
+        match *self {}
+    }
+
     pub async fn serve(self, _: &Arc<SessionPool>, _: Option<&Http>) -> Result<Kafka> {
         match self {}
     }

@@ -227,8 +227,10 @@ impl<W> Group<W> {
             |member: &Member<W>| fenced.map(|()| Success::Assigned(member.assignment.clone()));
         self.answer_all(now, |_, _, member| assign(member));
         self.state = State::Stable;
-        if fenced.is_err() {
-            self.begin_rebalance(now, Duration::ZERO);
+        match fenced {
+            Ok(()) => {}
+            Err(error) if is_final(error) => self.remove(now, |_, _| true),
+            Err(_) => self.begin_rebalance(now, Duration::ZERO),
         }
     }
 
@@ -404,4 +406,12 @@ impl<W> Group<W> {
         let all = self.members.values().map(|it| it.profile.rebalance);
         all.max().unwrap_or_default()
     }
+}
+
+/// Whether the cluster will also refuse the next generation. Only a new member asks it before it joins.
+pub(in crate::kafka) fn is_final(error: ResponseError) -> bool {
+    matches!(
+        error,
+        ResponseError::InvalidGroupId | ResponseError::GroupAuthorizationFailed
+    )
 }

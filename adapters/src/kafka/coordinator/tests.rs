@@ -140,6 +140,20 @@ fn a_leader_that_never_syncs_or_a_failed_fence_begins_a_rebalance() {
 }
 
 #[test]
+fn after_a_final_refusal_of_the_fence_members_must_join_as_new_ones() {
+    let mut scene = Scene::default();
+    scene.join("a");
+    assert!(scene.sync("a", 1, "a"));
+    let refused = Err(ResponseError::InvalidGroupId);
+    scene.group.on_fenced(("a", 1), refused, scene.now);
+    assert_eq!(scene.answers(), ["a joined 1", "a InvalidGroupId"]);
+    assert_eq!(
+        scene.group.heartbeat("a", 1, scene.now),
+        Err(UnknownMemberId)
+    );
+}
+
+#[test]
 fn a_promised_id_holds_for_one_session_and_members_need_a_common_protocol() {
     let mut scene = Scene::default();
     let join = |scene: &mut Scene, id, protocols: &[&str]| {

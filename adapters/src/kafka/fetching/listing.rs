@@ -33,7 +33,7 @@ pub(in crate::kafka) async fn list_offsets(
         for partition in topic.partitions {
             let listed = async {
                 finder.check(&topic.name, partition.partition_index)?;
-                let deadline = broker.order.sessions.deadline().into();
+                let deadline = broker.search_deadline();
                 let listed = timeout_at(deadline, list(broker, partition.timestamp)).await;
                 match listed.map_err(|_| UNDECIDED)? {
                     // The retention has moved during the search.

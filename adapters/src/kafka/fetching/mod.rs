@@ -148,7 +148,7 @@ async fn fetch<'a>(
     let mut reader = match kept.take().filter(|it| it.at.offset == offset) {
         Some(reader) => reader,
         None => {
-            let deadline = broker.order.sessions.deadline().into();
+            let deadline = broker.search_deadline();
             let opened = timeout_at(deadline, Box::pin(Reader::open(broker, offset))).await;
             Box::new(opened.map_err(|_| UNDECIDED)??)
         }

@@ -140,12 +140,13 @@ fn with_members(group: &Group<Waiter>) -> Option<DescribedGroup> {
 
 async fn delete_one(broker: &Broker, name: &str) -> Result<(), ResponseError> {
     enter(broker, name).await?;
-    let existed = change(broker, name, |group, _| match group.members.is_empty() {
+    let changed = change(broker, name, |group, _| match group.members.is_empty() {
         true => Ok(Action::Delete),
         false => Err(ResponseError::NonEmptyGroup),
     });
-    existed
+    changed
         .await?
+        .existed
         .then_some(())
         .ok_or(ResponseError::GroupIdNotFound)
 }

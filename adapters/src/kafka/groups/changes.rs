@@ -6,11 +6,9 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use twostep_engine::__private::groups::{
-    Action, GroupAnswer, GroupRefusal, GroupRequest, Ticket, call,
-};
+use twostep_engine::__private::groups::{Action, GroupAnswer, GroupRefusal, GroupRequest, call};
 use twostep_engine::__private::producers::is_valid_name;
-use twostep_engine::ConsumerError;
+use twostep_engine::{ConsumerError, Decree};
 
 use crate::kafka::broker::Broker;
 use crate::kafka::coordinator::Waiter;
@@ -20,6 +18,12 @@ const TICK: Duration = Duration::from_millis(200);
 /// The cluster keeps a group for seven days after such a sign of life.
 const TOUCH_EVERY: Duration = Duration::from_hours(1);
 const WARN_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) struct Changed {
+    pub existed: bool,
+    /// The last decree that had expired then.
+    pub expired: Decree,
+}
 
 /// Succeeds if the name is valid, and this gateway coordinates.
 pub(super) async fn enter(broker: &Broker, name: &str) -> Result<(), ResponseError> {
@@ -47,12 +51,12 @@ pub(super) fn active_groups(broker: &Broker) -> Vec<(String, String)> {
 }
 
 /// Lets the cluster change a group, if `plan` allows that. The check and the ticket are one step, so the
-/// fence of a later generation outdates the request. Returns whether the group existed.
+/// fence of a later generation outdates the request.
 pub(super) async fn change(
     broker: &Broker,
     name: &str,
     plan: impl Fn(&mut Group<Waiter>, Duration) -> Result<Action, ResponseError>,
-) -> Result<bool, ResponseError> {
+) -> Result<Changed, ResponseError> {
     let coordinator = &broker.coordinator;
     let sessions = &broker.order.sessions;
     let is_drained = coordinator.is_drained.read().await;
@@ -75,9 +79,16 @@ pub(super) async fn change(
         )
         .await
         {
-            Ok(GroupAnswer::Done { existed }) => return Ok(existed),
+            Ok(GroupAnswer::Done { existed, expired }) => {
+                let expired = Decree(expired);
+                return Ok(Changed { existed, expired });
+            }
             Ok(GroupAnswer::Refused(GroupRefusal::Outdated)) => {}
-            Ok(GroupAnswer::Refused(refusal)) => return Err(on_refusal(broker, ticket, refusal)),
+            Ok(GroupAnswer::Refused(GroupRefusal::Deposed)) => {
+                broker.lease.on_deposed(ticket.term);
+                return Err(ResponseError::NotCoordinator);
+            }
+            Ok(GroupAnswer::Refused(refusal)) => return Err(on_refusal(broker, refusal)),
             Ok(_) | Err(ConsumerError::Unknown) => return Err(ResponseError::RequestTimedOut),
             Err(error) => return Err(error_of(&error)),
         }
@@ -123,12 +134,8 @@ async fn touch_all(broker: Arc<Broker>) {
     }
 }
 
-fn on_refusal(broker: &Broker, ticket: Ticket, refusal: GroupRefusal) -> ResponseError {
+pub(super) fn on_refusal(broker: &Broker, refusal: GroupRefusal) -> ResponseError {
     let (error, advice) = match refusal {
-        GroupRefusal::Deposed => {
-            broker.lease.on_deposed(ticket.term);
-            return ResponseError::NotCoordinator;
-        }
         GroupRefusal::Forbidden => return ResponseError::GroupAuthorizationFailed,
         GroupRefusal::NameTaken => (
             ResponseError::InvalidGroupId,

@@ -17,9 +17,10 @@ use twostep_engine::__private::groups::{
     Action, GroupAnswer, GroupRequest, METADATA_BYTES_MAX, Position, read,
 };
 use twostep_engine::__private::producers::{self, is_valid_name};
+use twostep_engine::__private::streams::offset_after;
 use twostep_engine::{Decree, FollowError, OffsetError};
 
-use super::changes::{change, enter, error_of};
+use super::changes::{change, enter, error_of, on_refusal};
 use crate::kafka::api::{Answer, Close, Request, code, first_error, text};
 use crate::kafka::broker::Broker;
 use crate::order::Place;
@@ -121,6 +122,7 @@ pub(super) async fn stored_position(
     let name = name.to_owned();
     match read(&broker.order.sessions, &GroupRequest::Show { name }).await {
         Ok(GroupAnswer::Position(position)) => Ok(position),
+        Ok(GroupAnswer::Refused(refusal)) => Err(on_refusal(broker, refusal)),
         Ok(_) => Err(ResponseError::GroupAuthorizationFailed),
         Err(error) => Err(error_of(&error)),
     }
@@ -139,18 +141,33 @@ async fn store(
     let offset = partition.committed_offset;
     let deadline = broker.order.sessions.deadline().into();
     let found = timeout_at(deadline, place_before(broker, offset)).await;
-    let Place(Decree(decree), index) =
-        found.map_err(|_| ResponseError::CoordinatorNotAvailable)??;
-    let changed = change(broker, &asked.group_id, |group, now| {
-        group.check_commit(&asked.member_id, asked.generation_id_or_member_epoch, now)?;
-        let position = Position {
-            offset,
-            metadata: metadata.to_owned(),
-            protocol_type: group.protocol_type.clone(),
+    let mut place = found.map_err(|_| ResponseError::CoordinatorNotAvailable)??;
+    loop {
+        let Place(Decree(decree), index) = place;
+        let changed = change(broker, &asked.group_id, |group, now| {
+            group.check_commit(&asked.member_id, asked.generation_id_or_member_epoch, now)?;
+            let position = Position {
+                offset,
+                metadata: metadata.to_owned(),
+                protocol_type: group.protocol_type.clone(),
+            };
+            Ok(Action::Commit(producers::Place { decree, index }, position))
+        });
+        let expired = changed.await?.expired;
+        if place.0 >= expired {
+            return Ok(());
+        }
+        // Decrees without operations expire, too. So the offset may be kept, although its place is gone.
+        place = Place::behind(expired);
+        let client = broker.client();
+        let found = timeout_at(deadline, offset_after(client, place.cursor(client))).await;
+        let Ok(Ok(first)) = found else {
+            return Err(ResponseError::RequestTimedOut);
         };
-        Ok(Action::Commit(producers::Place { decree, index }, position))
-    });
-    changed.await.map(drop)
+        if first.is_none_or(|it| it.cast_signed() != offset) {
+            return Ok(());
+        }
+    }
 }
 
 /// The group holds the order behind this place. Kafka stores any offset, so each has one.

@@ -16,9 +16,12 @@ use twostep_engine::__private::groups::Action;
 use twostep_engine::__private::producers::is_valid_name;
 
 use super::changes::{change, enter, with_group};
+use super::commits::stored_position;
 use crate::kafka::api::{Answer, Close, Request, code, text};
 use crate::kafka::broker::Broker;
-use crate::kafka::coordinator::group::{ENTRY_BYTES, Join, MemberId, Profile, Reply, Success};
+use crate::kafka::coordinator::group::{
+    ENTRY_BYTES, Join, MemberId, Profile, Reply, Success, is_final,
+};
 
 /// From this version on, a client joins again with the id that it is given.
 const JOINS_TWICE_SINCE: i16 = 4;
@@ -38,6 +41,13 @@ pub(in crate::kafka) async fn join(
     let joined = async {
         let join = join_of(asked, request, address)?;
         enter(broker, &name).await?;
+        // librdkafka reports such an error only here. After one in SyncGroup, it silently joins again at once.
+        if id.is_empty()
+            && let Err(error) = stored_position(broker, &name).await
+            && is_final(error)
+        {
+            return Err(error);
+        }
         let (MemberId::Known(chosen) | MemberId::New(chosen) | MemberId::Promised(chosen)) =
             &join.id;
         let chosen = chosen.clone();

@@ -3,7 +3,7 @@
 //! | when | the gateway |
 //! |---|---|
 //! | a batch arrives, and the connection knows the generation of its id | appends it at once, through the sequencer |
-//! | its turn comes, and it is fenced, or its generation is unknown | joins the id, and appends it, unless an earlier batch will come again |
+//! | its turn comes, and it is fenced, or its generation is unknown | joins the id, and appends it |
 //! | its turn comes, and it has met a gap | fails it like the batch before it. If that one has not failed, the gateway tries again |
 //!
 //! So a client sees a gap only if it has made one. It would raise its epoch, and could append a batch twice.
@@ -169,11 +169,9 @@ impl<'a> Ids<'a> {
         let wait = earlier.map_or(batch.patience / 2, |_| Duration::ZERO);
         for _ in 0..JOINS_MAX {
             if self.get(batch.identity).is_none() {
-                if comes_again {
-                    // The join could create a forgotten id above the failed batch.
-                    return Err(gap());
-                }
-                self.join(batch.identity)
+                // A forgotten id must not begin above a batch that will come again.
+                let first = earlier.filter(|it| it.is_retriable).map(|it| it.identity);
+                self.join(first.unwrap_or(batch.identity))
                     .await
                     .map_err(|error| match error {
                         ProducerError::Unknown => {

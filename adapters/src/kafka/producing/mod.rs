@@ -5,6 +5,7 @@ mod failure;
 mod idempotent;
 mod outcome;
 mod plain;
+mod unpacking;
 
 use std::time::Duration;
 
@@ -216,14 +217,15 @@ impl<'a> Producers<'a> {
                 return Err(Failure::cut_off());
             }
             let bytes_max = self.broker.client().request_bytes_max();
-            let records = batch.unpack(bytes_max)?;
+            let unpack = || Box::pin(unpacking::unpack(&batch, bytes_max, self.deadline()));
+            let records = unpack().await?;
             let needed = bytes + COPIES * records.bytes_max();
             if charge.try_cover(needed, Within::Whole) {
                 return Ok(records);
             }
             drop(records);
             match charge.cover(needed, Within::Whole, self.deadline()).await {
-                true => Ok(batch.unpack(bytes_max)?),
+                true => unpack().await,
                 false => Err(Failure::not_now(USED_UP)),
             }
         };

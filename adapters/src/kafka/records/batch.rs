@@ -22,6 +22,7 @@ pub(in crate::kafka) struct Identity {
 }
 
 /// A batch with a sound header. Its records are unchecked.
+#[derive(Clone)]
 pub(in crate::kafka) struct Batch {
     pub identity: Option<Identity>,
     codec: Codec,
@@ -87,6 +88,10 @@ impl Batch {
             count: count.cast_unsigned() as usize,
             stored: bytes.slice(HEADER_BYTES..),
         })
+    }
+
+    pub fn is_compressed(&self) -> bool {
+        !matches!(self.codec, Codec::None)
     }
 
     /// Decompresses at most about `bytes_max`, and checks each record.

@@ -35,6 +35,10 @@ impl Codec {
     }
 
     pub fn decompress(self, stored: &Bytes, bytes_max: usize) -> Result<Bytes, Flaw> {
+        // The time that a decoder takes grows with its input, even if that gives no output.
+        if stored.len() > bytes_max {
+            return Err(Flaw::TooLarge);
+        }
         let plain = match self {
             Codec::None => stored.clone(),
             Codec::Gzip => {

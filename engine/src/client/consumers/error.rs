@@ -41,7 +41,7 @@ pub enum ConsumerError {
     TooOften,
     /// The client lacks the right.
     #[error(
-        "the cluster refuses this client: admins have revoked or replaced its keys, it may not read the order, or the consumer is not its own, or is a group of Kafka's clients"
+        "the cluster refuses this client: admins have revoked or replaced its keys, it may not read the order, or the consumer is not its own. If the consumer is a group of Kafka's clients, only Kafka's tools can move it"
     )]
     Forbidden,
     /// The cluster has an earlier protocol version.

@@ -62,7 +62,7 @@ impl Learner {
         action: Action,
     ) -> Result<bool, GroupRefusal> {
         match self.for_group(WRITER, &change_of(name, ticket, action)) {
-            GroupAnswer::Done { existed } => Ok(existed),
+            GroupAnswer::Done { existed, .. } => Ok(existed),
             GroupAnswer::Refused(refusal) => Err(refusal),
             other => panic!("{other:?}"),
         }

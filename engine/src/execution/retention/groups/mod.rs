@@ -130,6 +130,7 @@ impl RetentionTable {
         request: GroupRequest,
     ) -> GroupAnswer {
         let client = context.client.0;
+        let expired = self.expired_decree().0;
         let answer = match request {
             GroupRequest::Renew(gateway) => {
                 let lease = self.groups.lease_mut(client);
@@ -137,7 +138,7 @@ impl RetentionTable {
             }
             GroupRequest::Leave(gateway) => {
                 let existed = self.groups.lease_mut(client).leave(&gateway);
-                Ok(GroupAnswer::Done { existed })
+                Ok(GroupAnswer::Done { existed, expired })
             }
             GroupRequest::Change {
                 ticket,
@@ -147,7 +148,7 @@ impl RetentionTable {
                 let id = ConsumerId { name, client };
                 let existed = self.groups.has(&id);
                 let changed = self.change_group(context, clients, &id, ticket, action);
-                changed.map(|()| GroupAnswer::Done { existed })
+                changed.map(|()| GroupAnswer::Done { existed, expired })
             }
             other => Ok(self.read_for_group(context.client, clients, &other)),
         };
@@ -166,6 +167,13 @@ impl RetentionTable {
             GroupRequest::ShowTerm => GroupAnswer::Term(own.map_or(0, |it| it.lease.term())),
             GroupRequest::Show { name } if !clients.is_order_withheld(client) => {
                 let group = own.and_then(|it| it.groups.get(name));
+                let id = ConsumerId {
+                    name: name.clone(),
+                    client: client.0,
+                };
+                if group.is_none() && self.consumers.get(&id).is_some() {
+                    return GroupAnswer::Refused(GroupRefusal::NameTaken);
+                }
                 GroupAnswer::Position(group.map(|it| Position::clone(&it.position)))
             }
             GroupRequest::List { after } if !clients.is_order_withheld(client) => {

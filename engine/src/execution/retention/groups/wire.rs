@@ -82,9 +82,11 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupAnswer {
     Refused(GroupRefusal),
-    /// Whether the group, or the gateway, existed before.
     Done {
+        /// Whether the group, or the gateway, existed before.
         existed: bool,
+        /// The last decree that has expired. A group before it holds nothing.
+        expired: u64,
     },
     Lease(LeaseState),
     Term(u64),

@@ -186,7 +186,7 @@ fn translate(
                 name,
                 action,
             },
-            Done { existed },
+            Done { existed, .. },
         ) => {
             let consumer = ConsumerName {
                 name: name.clone(),
