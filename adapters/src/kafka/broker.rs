@@ -39,9 +39,9 @@ impl Broker {
         }
     }
 
-    /// For a search in the order, which must also succeed without a quorum.
+    /// For a search in the order, which must also succeed without a quorum. It may take three reads then.
     pub fn search_deadline(&self) -> Instant {
-        Instant::from_std(self.order.sessions.deadline()).max(Instant::now() + SERVED_WITHIN)
+        Instant::from_std(self.order.sessions.deadline()).max(Instant::now() + 2 * SERVED_WITHIN)
     }
 
     /// Waits until the gateway stops.

@@ -147,6 +147,8 @@ impl Connection<'_> {
         let mut arrivals = pin!(arrivals.take_until(self.broker.ending()));
         let mut in_flight = FuturesUnordered::new();
         let mut end = None;
+        // A read that has begun goes on, because it may hold what other connections wait for.
+        let mut is_reading = false;
         poll_fn(|context| {
             loop {
                 while let Poll::Ready(Some(ended)) = in_flight.poll_next_unpin(context) {
@@ -154,14 +156,17 @@ impl Connection<'_> {
                         return Poll::Ready(Err(close));
                     }
                 }
-                let has_room = in_flight.is_empty()
+                let has_room = is_reading
+                    || in_flight.is_empty()
                     || in_flight.len() < REQUESTS_MAX && self.memory.bytes() < HELD_BYTES_MAX;
                 if end.is_some() || !has_room {
                     return end
                         .take_if(|_| in_flight.is_empty())
                         .map_or(Poll::Pending, Poll::Ready);
                 }
-                match std::task::ready!(arrivals.poll_next_unpin(context)) {
+                let arrived = arrivals.poll_next_unpin(context);
+                is_reading = arrived.is_pending();
+                match std::task::ready!(arrived) {
                     Some(Ok(arrival)) => in_flight.push(self.handle(arrival, turns.take())),
                     last => {
                         self.reading.send_replace(match last {
@@ -242,7 +247,8 @@ impl Connection<'_> {
                 let (answer, _room) = self
                     .until(Reading::IsStopped, self.fetches.fetch(broker, request))
                     .await?;
-                return self.send(request, &answer, output).await;
+                let sent = self.send(request, &answer, output);
+                return self.until(Reading::IsStopped, sent).await;
             }
             ApiKey::ApiVersions => request.versions(),
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => sasl::refuse(request),

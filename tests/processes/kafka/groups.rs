@@ -149,6 +149,11 @@ fn a_group_at_the_earliest_offset_holds_it_after_decrees_without_operations_have
         (oldest.decree.0 > appended).then_some(())
     });
     assert_eq!(commit(&mut wire, "g", &nobody(), 1), 0);
+    assert_eq!(wire.produce(PLAIN, &["held"]), (0, 1));
+    eventually("only the group keeps that record", || {
+        (get("/order/consumers")["consumers"][0]["held_bytes"].as_u64() > Some(0)).then_some(())
+    });
+    assert_eq!(commit(&mut wire, "g", &nobody(), 1), 0);
     assert_eq!(get("/order/consumers")["consumers"][0]["is_overrun"], false);
     assert_eq!(commit(&mut wire, "g", &nobody(), 0), 0);
     assert_eq!(get("/order/consumers")["consumers"][0]["is_overrun"], true);

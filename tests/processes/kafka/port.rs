@@ -3,14 +3,17 @@
 use std::fs;
 use std::io::Write;
 
+use rustix::process::Signal;
+
 use super::wire::{
     Body, FETCH, LIST_OFFSETS, METADATA, PLAIN, PRODUCE, Wire, produce, produce_stored,
 };
 use super::{Gateway, ORDER};
 use crate::clients::administer;
-use crate::support::{Testnet, eventually, run, twostep};
+use crate::support::{PATIENCE, Testnet, end_of, eventually, run, twostep};
 
 const API_VERSIONS: i16 = 18;
+const INVALID_RECORD: i16 = 87;
 
 /// A request for the group `g`, or for our partition.
 fn body_of(api: i16, version: i16) -> Body {
@@ -71,6 +74,15 @@ fn body_of(api: i16, version: i16) -> Body {
         42 => body.i32(1).text("g"),
         other => panic!("API {other} has no request here"),
     }
+}
+
+/// A batch of about this size, without a record. Each five bytes are four empty blocks, and the decoder
+/// builds its tables for each of them.
+fn slow_gzip(bytes: usize) -> Body {
+    const GZIP: i16 = 1;
+    let head = Body::default().raw(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
+    let stored = head.raw(&[0x02, 0x08, 0x20, 0x80, 0x00].repeat(bytes / 5));
+    produce_stored(PLAIN, (GZIP, 1, &stored.0), 1, 0)
 }
 
 #[test]
@@ -136,25 +148,61 @@ fn a_request_that_stops_halfway_loses_its_memory_to_one_that_waits() {
 
 #[test]
 fn a_batch_that_is_slow_to_decompress_delays_no_other_connection() {
-    const GZIP: i16 = 1;
-    const INVALID_RECORD: i16 = 87;
     let mut testnet = Testnet::running(4, ORDER);
     let gateway = Gateway::start(&mut testnet, "");
-    let head = Body::default().raw(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
-    // Each five bytes are four empty blocks, and the decoder builds its tables for each of them.
-    let empty = head.raw(&[0x02, 0x08, 0x20, 0x80, 0x00].repeat(20_000));
     let mut slow = gateway.connect();
     let mut other = gateway.connect();
-    slow.send(
-        PRODUCE,
-        8,
-        &produce_stored(PLAIN, (GZIP, 1, &empty.0), 1, 0),
-    );
+    slow.send(PRODUCE, 8, &slow_gzip(100_000));
     for _ in 0..10 {
         assert_eq!(other.ask(API_VERSIONS, 0, &Body::default()).i16(), 0);
     }
     assert!(!slow.has_answer());
     assert_eq!(slow.produced().0, INVALID_RECORD);
+}
+
+#[test]
+fn connections_that_are_full_leave_the_threads_for_decompressing_to_others() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--memory 512MiB");
+    // A connection holds 16 MiB, so the request after this one fills it.
+    let too_large = slow_gzip((16 << 20) - 12_000);
+    let _full = [(); 4].map(|()| {
+        let mut wire = gateway.connect();
+        wire.send_fetch(0, 300_000, 1);
+        wire.send(PRODUCE, 8, &too_large)
+            .send(PRODUCE, 8, &slow_gzip(20_000));
+        wire
+    });
+    let mut other = gateway.connect();
+    for _ in 0..100 {
+        assert_eq!(
+            other.send(PRODUCE, 8, &slow_gzip(0)).produced().0,
+            INVALID_RECORD
+        );
+    }
+}
+
+#[test]
+fn a_consumer_that_does_not_read_does_not_delay_an_orderly_stop() {
+    let mut testnet = Testnet::running(4, ORDER);
+    let gateway = Gateway::start(&mut testnet, "--timeout 300s");
+    let mut wire = gateway.connect();
+    assert_eq!(wire.produce(PLAIN, &[&"x".repeat(1 << 20)]), (0, 0));
+    for _ in 0..20 {
+        wire.send_fetch(0, 0, 1);
+    }
+    eventually("the first answer arrives", || {
+        wire.has_answer().then_some(())
+    });
+    for _ in 0..20 {
+        gateway.connect().fetch(0);
+    }
+    testnet.signal(gateway.process, Signal::TERM);
+    assert!(
+        end_of(testnet.take(gateway.process), PATIENCE)
+            .status
+            .success()
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use twostep_engine::__private::streams::{Entry, check_kept, is_at_end};
 use twostep_engine::FollowError;
 
 use crate::kafka::broker::Broker;
-use crate::kafka::offsets::{Position, error_of};
+use crate::kafka::offsets::{Position, UNDECIDED, error_of};
 use crate::order::{Piece, Place, Source};
 
 pub(super) struct Reader<'a> {
@@ -68,7 +68,18 @@ impl<'a> Reader<'a> {
 
     /// Waits for a piece that ends behind the reader. A drop loses nothing.
     pub async fn piece(&mut self) -> Result<Arc<Piece>, ResponseError> {
-        self.source.after(self.at.place).await.map_err(error_of)
+        let error = match self.source.after(self.at.place).await {
+            Ok(piece) => return Ok(piece),
+            Err(error) => error,
+        };
+        if matches!(error, FollowError::Gone(_)) {
+            // If only decrees without operations have expired, a new reader finds the offset.
+            let beginning = self.broker.offsets.beginning(self.broker.client());
+            if Box::pin(beginning).await.map_err(error_of)?.offset == self.at.offset {
+                return Err(UNDECIDED);
+            }
+        }
+        Err(error_of(error))
     }
 
     /// Moves past each further record of the piece that `take` accepts. Returns whether it has passed all.

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use twostep_engine::__private::groups::{Action, GroupAnswer, GroupRequest, read};
 
-use super::changes::{active_groups, change, enter, error_of, with_group};
+use super::changes::{Changed, active_groups, change, enter, error_of, with_group};
 use super::commits::stored_position;
 use crate::kafka::api::{Answer, Close, Request, code, first_error, text};
 use crate::kafka::broker::Broker;
@@ -144,9 +144,7 @@ async fn delete_one(broker: &Broker, name: &str) -> Result<(), ResponseError> {
         true => Ok(Action::Delete),
         false => Err(ResponseError::NonEmptyGroup),
     });
-    changed
-        .await?
-        .existed
+    matches!(changed.await?, Changed::Done { existed: true })
         .then_some(())
         .ok_or(ResponseError::GroupIdNotFound)
 }

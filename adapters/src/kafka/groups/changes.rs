@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 use twostep_engine::__private::groups::{Action, GroupAnswer, GroupRefusal, GroupRequest, call};
 use twostep_engine::__private::producers::is_valid_name;
-use twostep_engine::{ConsumerError, Decree};
+use twostep_engine::ConsumerError;
 
 use crate::kafka::broker::Broker;
 use crate::kafka::coordinator::Waiter;
@@ -19,10 +19,13 @@ const TICK: Duration = Duration::from_millis(200);
 const TOUCH_EVERY: Duration = Duration::from_hours(1);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-pub(super) struct Changed {
-    pub existed: bool,
-    /// The last decree that had expired then.
-    pub expired: Decree,
+/// What has come of a request that has not failed for good.
+pub(super) enum Changed {
+    Done {
+        existed: bool,
+    },
+    /// The place of a commit has expired, so nothing has changed.
+    PlaceIsGone,
 }
 
 /// Succeeds if the name is valid, and this gateway coordinates.
@@ -79,10 +82,8 @@ pub(super) async fn change(
         )
         .await
         {
-            Ok(GroupAnswer::Done { existed, expired }) => {
-                let expired = Decree(expired);
-                return Ok(Changed { existed, expired });
-            }
+            Ok(GroupAnswer::Done { existed }) => return Ok(Changed::Done { existed }),
+            Ok(GroupAnswer::Refused(GroupRefusal::Expired)) => return Ok(Changed::PlaceIsGone),
             Ok(GroupAnswer::Refused(GroupRefusal::Outdated)) => {}
             Ok(GroupAnswer::Refused(GroupRefusal::Deposed)) => {
                 broker.lease.on_deposed(ticket.term);

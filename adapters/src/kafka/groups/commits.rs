@@ -1,5 +1,7 @@
 //! OffsetCommit and OffsetFetch.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
@@ -12,21 +14,22 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 use twostep_engine::__private::groups::{
     Action, GroupAnswer, GroupRequest, METADATA_BYTES_MAX, Position, read,
 };
 use twostep_engine::__private::producers::{self, is_valid_name};
-use twostep_engine::__private::streams::offset_after;
 use twostep_engine::{Decree, FollowError, OffsetError};
 
-use super::changes::{change, enter, error_of, on_refusal};
+use super::changes::{Changed, change, enter, error_of, on_refusal};
 use crate::kafka::api::{Answer, Close, Request, code, first_error, text};
 use crate::kafka::broker::Broker;
 use crate::order::Place;
 
 /// From this version on, the answer has an error for the whole group.
 const GROUP_ERRORS_SINCE: i16 = 2;
+/// Learners serve expired decrees for another second, so a search may find one.
+const SEARCH_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// Returns the response, and its first error.
 pub(super) async fn commit(
@@ -140,10 +143,17 @@ async fn store(
     enter(broker, &asked.group_id).await?;
     let offset = partition.committed_offset;
     let deadline = broker.order.sessions.deadline().into();
-    let found = timeout_at(deadline, place_before(broker, offset)).await;
-    let mut place = found.map_err(|_| ResponseError::CoordinatorNotAvailable)??;
+    let mut known = u64::try_from(offset)
+        .ok()
+        .and_then(|it| broker.offsets.known_place(it));
     loop {
-        let Place(Decree(decree), index) = place;
+        let place = match known {
+            Some(place) => Some(place),
+            None => timeout_at(deadline, place_before(broker, offset))
+                .await
+                .map_err(|_| ResponseError::CoordinatorNotAvailable)??,
+        };
+        let place = place.map(|Place(Decree(decree), index)| producers::Place { decree, index });
         let changed = change(broker, &asked.group_id, |group, now| {
             group.check_commit(&asked.member_id, asked.generation_id_or_member_epoch, now)?;
             let position = Position {
@@ -151,45 +161,32 @@ async fn store(
                 metadata: metadata.to_owned(),
                 protocol_type: group.protocol_type.clone(),
             };
-            Ok(Action::Commit(producers::Place { decree, index }, position))
+            Ok(Action::Commit(place, position))
         });
-        let expired = changed.await?.expired;
-        if place.0 >= expired {
-            return Ok(());
-        }
-        // Decrees without operations expire, too. So the offset may be kept, although its place is gone.
-        place = Place::behind(expired);
-        let client = broker.client();
-        let found = timeout_at(deadline, offset_after(client, place.cursor(client))).await;
-        let Ok(Ok(first)) = found else {
-            return Err(ResponseError::RequestTimedOut);
-        };
-        if first.is_none_or(|it| it.cast_signed() != offset) {
-            return Ok(());
+        match changed.await? {
+            Changed::Done { .. } => return Ok(()),
+            // Decrees without operations expire, too. So the offset may be kept, although its place is gone.
+            Changed::PlaceIsGone if known.take().is_some() => {}
+            Changed::PlaceIsGone => sleep(SEARCH_AGAIN_AFTER).await,
         }
     }
 }
 
-/// The group holds the order behind this place. Kafka stores any offset, so each has one.
-async fn place_before(broker: &Broker, offset: i64) -> Result<Place, ResponseError> {
+/// The group holds the order behind this place. None if the offset is gone, because Kafka stores any offset.
+async fn place_before(broker: &Broker, offset: i64) -> Result<Option<Place>, ResponseError> {
     let offsets = &broker.offsets;
-    let beginning = Place::behind(Decree::NONE);
     let Ok(offset) = u64::try_from(offset) else {
-        return Ok(beginning);
+        return Ok(None);
     };
-    let found = match offsets.known_place(offset) {
-        Some(place) => Ok(place),
-        None => offsets.search(&broker.order, offset).await,
-    };
-    let found = match found {
-        Err(OffsetError::Gone(_) | OffsetError::Lost { .. }) => Ok(beginning),
+    let found = match offsets.search_again(&broker.order, offset).await {
+        Err(OffsetError::Gone(_) | OffsetError::Lost { .. }) => return Ok(None),
         Err(OffsetError::Beyond { .. }) => {
             let end = offsets.served_end(broker.client()).await;
             end.map(|it| it.place).map_err(OffsetError::from)
         }
         found => found,
     };
-    found.map_err(|error| match error {
+    found.map(Some).map_err(|error| match error {
         OffsetError::Follow(FollowError::Withheld) => ResponseError::GroupAuthorizationFailed,
         _ => ResponseError::CoordinatorNotAvailable,
     })

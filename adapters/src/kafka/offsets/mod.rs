@@ -103,6 +103,16 @@ impl Offsets {
         if let Some(place) = self.known_place(offset) {
             return Ok(place);
         }
+        self.ask_learners(order, offset).await
+    }
+
+    /// The same, even if a place is known. It finds the last one that the offset follows.
+    pub async fn search_again(&self, order: &Order, offset: u64) -> Result<Place, OffsetError> {
+        let _turn = order.large_reads.acquire().await;
+        self.ask_learners(order, offset).await
+    }
+
+    async fn ask_learners(&self, order: &Order, offset: u64) -> Result<Place, OffsetError> {
         let place = match Box::pin(order.sessions.client().cursor_before(offset)).await? {
             cursor if is_at_end(cursor) => Place::behind(cursor.decree),
             cursor => Place::of(cursor),

@@ -24,7 +24,7 @@ fn commit_at(decree: u64, offset: i64) -> Action {
         metadata: String::new(),
         protocol_type: String::new(),
     };
-    Action::Commit(Place { decree, index: 0 }, position)
+    Action::Commit(Some(Place { decree, index: 0 }), position)
 }
 
 fn change_of(name: &str, (term, counter): (u64, u64), action: Action) -> GroupRequest {
@@ -62,7 +62,7 @@ impl Learner {
         action: Action,
     ) -> Result<bool, GroupRefusal> {
         match self.for_group(WRITER, &change_of(name, ticket, action)) {
-            GroupAnswer::Done { existed, .. } => Ok(existed),
+            GroupAnswer::Done { existed } => Ok(existed),
             GroupAnswer::Refused(refusal) => Err(refusal),
             other => panic!("{other:?}"),
         }

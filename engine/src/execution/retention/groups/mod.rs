@@ -130,7 +130,6 @@ impl RetentionTable {
         request: GroupRequest,
     ) -> GroupAnswer {
         let client = context.client.0;
-        let expired = self.expired_decree().0;
         let answer = match request {
             GroupRequest::Renew(gateway) => {
                 let lease = self.groups.lease_mut(client);
@@ -138,7 +137,7 @@ impl RetentionTable {
             }
             GroupRequest::Leave(gateway) => {
                 let existed = self.groups.lease_mut(client).leave(&gateway);
-                Ok(GroupAnswer::Done { existed, expired })
+                Ok(GroupAnswer::Done { existed })
             }
             GroupRequest::Change {
                 ticket,
@@ -148,7 +147,7 @@ impl RetentionTable {
                 let id = ConsumerId { name, client };
                 let existed = self.groups.has(&id);
                 let changed = self.change_group(context, clients, &id, ticket, action);
-                changed.map(|()| GroupAnswer::Done { existed, expired })
+                changed.map(|()| GroupAnswer::Done { existed })
             }
             other => Ok(self.read_for_group(context.client, clients, &other)),
         };
@@ -241,16 +240,23 @@ impl RetentionTable {
         context: &Context,
         clients: Roster<'_>,
         id: &ConsumerId,
-        place: Place,
+        place: Option<Place>,
         position: &Position,
     ) -> Result<(), GroupRefusal> {
         let kind = &position.protocol_type;
         if position.metadata.len() > METADATA_BYTES_MAX
             || !(kind.is_empty() || is_valid_name(kind))
-            || place.decree >= context.decree.0
+            || place.is_some_and(|it| it.decree >= context.decree.0)
         {
             return Err(GroupRefusal::Malformed);
         }
+        if place.is_some_and(|it| it.decree < self.expired_decree().0) {
+            return Err(GroupRefusal::Expired);
+        }
+        let place = place.unwrap_or(Place {
+            decree: 0,
+            index: u32::MAX,
+        });
         let admitted = self.head.rate.admit(id.client, context.time.0);
         admitted.map_err(|_| GroupRefusal::TooOften)?;
         if !self.groups.has(id) && !self.groups.has_room(id.client) {

@@ -64,8 +64,8 @@ pub struct Ticket {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// The group needs everything after the place.
-    Commit(Place, Position),
+    /// The group needs everything after the place. None stands for the beginning of the order, even if that is gone.
+    Commit(Option<Place>, Position),
     Fence,
     Delete,
 }
@@ -82,11 +82,9 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupAnswer {
     Refused(GroupRefusal),
+    /// Whether the group, or the gateway, existed before.
     Done {
-        /// Whether the group, or the gateway, existed before.
         existed: bool,
-        /// The last decree that has expired. A group before it holds nothing.
-        expired: u64,
     },
     Lease(LeaseState),
     Term(u64),
@@ -120,6 +118,8 @@ pub enum GroupRefusal {
     Outdated,
     TooOften,
     TooManyGroups,
+    /// The place of the commit has expired.
+    Expired,
 }
 
 impl GroupRequest {

@@ -21,6 +21,10 @@ use crate::world::World;
 /// No other named consumer has these names.
 pub(in crate::world) const GROUPS: [&str; 2] = ["billing", "search"];
 const REQUESTS_MAX: u64 = 120;
+const BEGINNING: Place = Place {
+    decree: 0,
+    index: u32::MAX,
+};
 
 pub(super) struct Gateways {
     random: Random,
@@ -78,7 +82,7 @@ impl Gateways {
                     metadata: String::new(),
                     protocol_type: "consumer".to_owned(),
                 };
-                Action::Commit(place, position)
+                Action::Commit(Some(place).filter(|it| it.decree > 0), position)
             }
         };
         let ticket = Ticket {
@@ -124,6 +128,10 @@ impl World<'_> {
         request: &[u8],
         reply: &[u8],
     ) -> Result<Option<Request>, Finding> {
+        if GroupAnswer::parse(reply) == Some(GroupAnswer::Refused(GroupRefusal::Expired)) {
+            self.reached.note("commit of an expired place");
+            return Ok(None);
+        }
         let has_grace = self.members.are_named();
         let translated = match (
             ProducerRequest::parse(request),
@@ -186,7 +194,7 @@ fn translate(
                 name,
                 action,
             },
-            Done { existed, .. },
+            Done { existed },
         ) => {
             let consumer = ConsumerName {
                 name: name.clone(),
@@ -195,7 +203,7 @@ fn translate(
             let effect = match action {
                 Action::Commit(place, _) => Some(Request::Move {
                     consumer,
-                    place: place_of(place),
+                    place: place_of(place.unwrap_or(BEGINNING)),
                 }),
                 Action::Delete => Some(Request::Delete {
                     consumer,
