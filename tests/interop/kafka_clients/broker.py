@@ -23,7 +23,7 @@ class Broker:
             "log.dirs": servers.path / "data",
             "offsets.topic.num.partitions": 1,
             "offsets.topic.replication.factor": 1,
-            "group.initial.rebalance.delay.ms": 0,
+            "group.initial.rebalance.delay.ms": 1000,
             "auto.create.topics.enable": "false",
         }
         self._settings = servers.write_settings("broker.properties", settings)

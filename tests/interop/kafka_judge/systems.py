@@ -178,7 +178,7 @@ class Kafka(System):
             "log.cleaner.enable": "false",
             "offsets.topic.num.partitions": 1,
             "offsets.topic.replication.factor": 1,
-            "group.initial.rebalance.delay.ms": 0,
+            "group.initial.rebalance.delay.ms": 1000,
             "broker.heartbeat.interval.ms": 300,
         }
         if self.plan.retention_s:

@@ -20,6 +20,9 @@ use kafka_protocol::ResponseError;
 
 /// Kafka's default bounds.
 const SESSIONS: RangeInclusive<Duration> = Duration::from_secs(6)..=Duration::from_mins(30);
+/// Kafka's `group.initial.rebalance.delay.ms`. kafka-python joins before it knows the partitions. Without this
+/// delay it assigns none, and can hang for ever when it joins again.
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MEMBERS_MAX: usize = 1024;
 /// What a member or a protocol takes beside its texts.
 pub(in crate::kafka) const ENTRY_BYTES: usize = 256;
@@ -39,8 +42,15 @@ pub(in crate::kafka) struct Group<W> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kafka) enum State {
     Empty,
-    Joining { until: Duration },
-    Syncing { until: Duration, is_fencing: bool },
+    /// It ends at `until`, or once all have joined and `earliest` has come.
+    Joining {
+        earliest: Duration,
+        until: Duration,
+    },
+    Syncing {
+        until: Duration,
+        is_fencing: bool,
+    },
     Stable,
 }
 
@@ -333,16 +343,20 @@ impl<W> Group<W> {
         if !matches!(self.state, State::Joining { .. }) {
             self.answer_all(now, |_, _, _| Err(ResponseError::RebalanceInProgress));
             let until = now + self.rebalance_timeout().max(least);
-            self.state = State::Joining { until };
+            let earliest = match self.state {
+                State::Empty => until.min(now + INITIAL_DELAY),
+                _ => now,
+            };
+            self.state = State::Joining { earliest, until };
         }
     }
 
     fn end_joining_if_due(&mut self, now: Duration) {
-        let State::Joining { until } = self.state else {
+        let State::Joining { earliest, until } = self.state else {
             return;
         };
         let have_all_joined = self.members.values().all(|it| it.waiter.is_some());
-        if now < until && !(have_all_joined && self.promised.is_empty()) {
+        if now < earliest || now < until && !(have_all_joined && self.promised.is_empty()) {
             return;
         }
         self.members.retain(|_, it| it.waiter.is_some());

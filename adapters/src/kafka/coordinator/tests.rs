@@ -37,6 +37,7 @@ impl Scene {
     fn stable() -> Scene {
         let mut scene = Scene::default();
         scene.join("a");
+        scene.pass(1);
         assert!(scene.sync("a", 1, "a"));
         scene.group.on_fenced(("a", 1), Ok(()), scene.now);
         assert_eq!(scene.answers(), ["a joined 1", "a owns"]);
@@ -140,9 +141,20 @@ fn a_leader_that_never_syncs_or_a_failed_fence_begins_a_rebalance() {
 }
 
 #[test]
+fn the_first_generation_of_an_empty_group_waits_a_second_for_further_members() {
+    let mut scene = Scene::default();
+    scene.join("a");
+    scene.join("b");
+    assert!(scene.answers().is_empty());
+    scene.pass(1);
+    assert_eq!(scene.answers(), ["a joined 1", "b joined 1"]);
+}
+
+#[test]
 fn after_a_final_refusal_of_the_fence_members_must_join_as_new_ones() {
     let mut scene = Scene::default();
     scene.join("a");
+    scene.pass(1);
     assert!(scene.sync("a", 1, "a"));
     let refused = Err(ResponseError::InvalidGroupId);
     scene.group.on_fenced(("a", 1), refused, scene.now);
@@ -173,7 +185,9 @@ fn a_promised_id_holds_for_one_session_and_members_need_a_common_protocol() {
         ["x UnknownMemberId"]
     );
     join(&mut scene, promised("1"), &["a", "b"]);
-    assert_eq!(join(&mut scene, known("1"), &["a", "b"]), ["x joined 1"]);
+    join(&mut scene, known("1"), &["a", "b"]);
+    scene.pass(1);
+    assert_eq!(scene.answers(), ["x joined 1"]);
     assert_eq!(
         join(&mut scene, promised("2"), &["c"]),
         ["x InconsistentGroupProtocol"]
