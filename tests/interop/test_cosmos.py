@@ -1,6 +1,5 @@
 """A chain of the Cosmos SDK, and the kvstore of CometBFT, with their own clients."""
 
-import base64
 import json
 import shutil
 import subprocess
@@ -157,7 +156,7 @@ class KvStore(unittest.TestCase):
                 with urllib.request.urlopen(urllib.request.Request(f"{chain.url}/health", headers={"Origin": origin})) as answer:
                     self.assertEqual("access-control-allow-origin" in answer.headers, allowed)
             appended = json.loads(chain.run(f"curl -s -d a=1 {chain.url}/order"))
-            self.assertIn(b"only through the RPC", base64.b64decode(appended["reply_base64"]))
+            self.assertEqual((appended["status"], "use its RPC" in appended["error"]), (501, True))
 
     def test_two_gateways_share_the_blocks_within_the_limits_of_the_genesis(self):
         with Chain(False) as chain:
