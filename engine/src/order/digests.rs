@@ -86,10 +86,11 @@ impl DigestSurvey {
         } else if is_answered || now >= self.widened_at + timeout.0 {
             return Progress::Done(());
         }
-        let (until, lagging) = (
-            self.widened_at + timeout.0,
-            self.lagging().union(self.survey.busy),
-        );
+        let until = self.widened_at + timeout.0;
+        let lagging = self
+            .lagging()
+            .union(self.survey.busy)
+            .union(self.behind_removal());
         if self.spared.is_empty() && (lagging.is_empty() || self.is_heard()) {
             return Progress::Wait(until);
         }
@@ -153,6 +154,17 @@ impl DigestSurvey {
             matches!(one.content, Content::Bytes(_)) && digests(one).len() <= self.row.len()
         };
         self.survey.answers.senders(lags)
+    }
+
+    /// Those that keep what f+1 others have removed. Their retention may be about to remove it, too.
+    fn behind_removal(&self) -> NodeSet {
+        let Some(removal) = self.removal().filter(|_| self.row.is_empty()) else {
+            return NodeSet::EMPTY;
+        };
+        self.survey.answers.senders(|one| match one.content {
+            Content::Lacks(later) => later < removal.kept_from,
+            _ => !digests(one).is_empty(),
+        })
     }
 
     pub fn is_withheld(&self) -> bool {

@@ -23,6 +23,7 @@ fn it_takes_agreed_decrees_while_a_silent_learner_might_have_more() {
     let mut links = UnevenLearners {
         view: (Arc::new(epoch), NodeId(0)),
         executed: [Some(0), Some(1), Some(2), None],
+        removed_at: [Time(u64::MAX); 4],
         now: Time(0),
         unanswered: Vec::new(),
         has_answered: false,
@@ -34,11 +35,30 @@ fn it_takes_agreed_decrees_while_a_silent_learner_might_have_more() {
     assert!(links.now < Time(0) + TIMEOUT_MIN, "{:?}", links.now);
 }
 
+#[test]
+fn it_does_not_wait_for_a_silent_learner_once_the_last_other_one_has_removed_the_decree() {
+    let epoch = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+    let later = Time(0) + TIMEOUT_MIN / 6;
+    let mut links = UnevenLearners {
+        view: (Arc::new(epoch), NodeId(0)),
+        executed: [Some(2), Some(2), Some(2), None],
+        removed_at: [Time(0), Time(0), later, Time(0)],
+        now: Time(0),
+        unanswered: Vec::new(),
+        has_answered: false,
+    };
+    let located = Reader::new(1, 0).locate(&mut links).now_or_never();
+    assert_eq!(located, Some(Err(Missing::Gone { kept_from: 2 })));
+    assert!(links.now < Time(0) + TIMEOUT_MIN, "{:?}", links.now);
+}
+
 /// Learners with empty decrees, who answer at once or never.
 struct UnevenLearners {
     view: View,
     /// By node. None for a silent one.
     executed: [Option<u64>; 4],
+    /// By node: when it removes decree 1.
+    removed_at: [Time; 4],
     now: Time,
     /// Dropping these would tell the reader that no answer comes.
     unanswered: Vec<Replier>,
@@ -81,7 +101,11 @@ impl Links for UnevenLearners {
         };
         let decrees = question.decree..(question.decree + question.count).min(executed + 1);
         let bytes = decrees.flat_map(|decree| self.entry(question.topic, decree));
-        let content = Content::Bytes(bytes.collect());
+        let content = match question.decree == 1 && self.now >= self.removed_at[usize::from(node.0)]
+        {
+            true => Content::Lacks(2),
+            false => Content::Bytes(bytes.collect()),
+        };
         replier.reply(Answer { executed, content }, self.now);
         self.has_answered = true;
     }

@@ -1,6 +1,8 @@
 //! Producers and consumers.
 
 use std::collections::BTreeSet;
+use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -222,6 +224,34 @@ fn the_earliest_offset_can_be_fetched_while_the_retention_moves() {
             _ => assert_ne!(wire.offset_at(-2).0, earliest),
         }
         (fetched.len() == 3).then_some(())
+    });
+}
+
+#[test]
+fn the_earliest_offset_keeps_up_with_the_retention_while_a_node_is_frozen() {
+    let mut testnet = Testnet::running(4, ORDER);
+    administer(&testnet, 0, "set retention=2s --yes").ok();
+    let gateway = Gateway::start(&mut testnet, "");
+    // Each learner applies the retention once a second. This spreads those moments over the second.
+    (0..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    thread::sleep(Duration::from_secs(1));
+    for node in [0, 2, 3] {
+        testnet.signal(node, Signal::CONT);
+        thread::sleep(Duration::from_millis(333));
+    }
+    let mut producer = gateway.connect();
+    let mut wire = gateway.connect();
+    let mut found = BTreeSet::new();
+    thread::scope(|scope| {
+        let asker = scope.spawn(|| {
+            eventually("it has moved twenty times", || {
+                found.insert(wire.offset_at(-2).0);
+                (found.len() > 20).then_some(())
+            });
+        });
+        while !asker.is_finished() {
+            assert_eq!(producer.produce(PLAIN, &["a"]).0, 0);
+        }
     });
 }
 

@@ -87,12 +87,18 @@ impl Server {
         let shelf = self.history.order.shelf.as_ref()?;
         let Expiry {
             expired,
+            is_agreed,
             wanted_from,
             ..
         } = shelf.expiry();
         let kept_from = shelf.lock().floor().min(wanted_from);
         match question.topic {
-            Topic::Digests if (1..=expired).contains(&question.offset) => Some(expired + 1),
+            Topic::Digests if (1..=expired).contains(&question.offset) => {
+                // Each learner updates `expired` at another moment. Answers that differ make the asker
+                // wait for a silent learner.
+                let table = is_agreed.then(|| self.history.order.recent.retention());
+                Some(expired.max(table.map_or(0, |it| it.expired_decree().0)) + 1)
+            }
             Topic::Digests | Topic::Decrees if question.decree < kept_from => Some(kept_from),
             _ => None,
         }

@@ -53,6 +53,8 @@ pub(super) struct Shelf {
 pub(super) struct Expiry {
     /// Followers get no operation of this decree, or of an earlier one.
     pub expired: u64,
+    /// Whether `expired` follows the cluster's retention, and no option of this node keeps more.
+    pub is_agreed: bool,
     /// The first decree that anybody may still want: the last expired one, or the next.
     pub wanted_from: u64,
     /// Each learner should have the decrees from this one on.
@@ -136,6 +138,7 @@ impl Shelf {
             contents: Mutex::new(Contents::new(parts, saved.floor..end, &saved.gaps)),
             expiry: Mutex::new(Expiry {
                 expired: 0,
+                is_agreed: false,
                 wanted_from: 0,
                 owed_from: u64::MAX,
                 has_room: false,

@@ -63,6 +63,7 @@ struct Wanted {
     floor: u64,
     /// As in [`Expiry`].
     expired: u64,
+    is_agreed: bool,
     wanted_from: u64,
     owed_from: u64,
     reason: String,
@@ -135,6 +136,7 @@ impl Retention {
         self.order.recent.lock().expired = wanted.expired;
         shelf.set_expiry(Expiry {
             expired: wanted.expired,
+            is_agreed: wanted.is_agreed,
             wanted_from: wanted.wanted_from,
             owed_from: wanted.owed_from,
             has_room: has_room && self.order.is_promised(before - 1),
@@ -172,6 +174,7 @@ impl Retention {
         let mut wanted = Wanted {
             floor,
             expired,
+            is_agreed: self.own.beside_agreed().is_none(),
             wanted_from: floor,
             owed_from: floor,
             reason: match state.setting.filter(|_| state.expired >= expired_elsewhere) {
@@ -212,6 +215,7 @@ impl Retention {
         Some(Wanted {
             floor: by_size.floor.max(by_age),
             expired: self.by_age.expired,
+            is_agreed: false,
             wanted_from: self.by_age.expired,
             owed_from: by_size.common.max(by_age),
             reason: match own.age.filter(|_| by_age > by_size.floor) {
