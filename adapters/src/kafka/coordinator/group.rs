@@ -20,8 +20,8 @@ use kafka_protocol::ResponseError;
 
 /// Kafka's default bounds.
 const SESSIONS: RangeInclusive<Duration> = Duration::from_secs(6)..=Duration::from_mins(30);
-/// Kafka's `group.initial.rebalance.delay.ms`. kafka-python joins before it knows the partitions. Without this
-/// delay it assigns none, and can hang for ever when it joins again.
+/// Kafka's `group.initial.rebalance.delay.ms`, which each new member begins again. kafka-python joins before it
+/// knows the partitions. Without this delay it assigns none, and can hang for ever when it joins again.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MEMBERS_MAX: usize = 1024;
 /// What a member or a protocol takes beside its texts.
@@ -42,9 +42,9 @@ pub(in crate::kafka) struct Group<W> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kafka) enum State {
     Empty,
-    /// It ends at `until`, or once all have joined and `earliest` has come.
+    /// It ends at `until`, or once all have joined. A group that was empty also waits until `earliest`.
     Joining {
-        earliest: Duration,
+        earliest: Option<Duration>,
         until: Duration,
     },
     Syncing {
@@ -169,6 +169,14 @@ impl<W> Group<W> {
         }
         let rebalance = profile.rebalance;
         self.begin_rebalance(now, rebalance);
+        if let State::Joining {
+            earliest: Some(earliest),
+            ..
+        } = &mut self.state
+            && !self.members.contains_key(&id)
+        {
+            *earliest = now + INITIAL_DELAY;
+        }
         let member = Member {
             assignment: Bytes::new(),
             alive_until: now + profile.session,
@@ -343,10 +351,7 @@ impl<W> Group<W> {
         if !matches!(self.state, State::Joining { .. }) {
             self.answer_all(now, |_, _, _| Err(ResponseError::RebalanceInProgress));
             let until = now + self.rebalance_timeout().max(least);
-            let earliest = match self.state {
-                State::Empty => until.min(now + INITIAL_DELAY),
-                _ => now,
-            };
+            let earliest = (self.state == State::Empty).then_some(now);
             self.state = State::Joining { earliest, until };
         }
     }
@@ -356,7 +361,8 @@ impl<W> Group<W> {
             return;
         };
         let have_all_joined = self.members.values().all(|it| it.waiter.is_some());
-        if now < earliest || now < until && !(have_all_joined && self.promised.is_empty()) {
+        let is_complete = have_all_joined && self.promised.is_empty() && earliest <= Some(now);
+        if now < until && !is_complete {
             return;
         }
         self.members.retain(|_, it| it.waiter.is_some());

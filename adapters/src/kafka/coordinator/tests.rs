@@ -141,10 +141,12 @@ fn a_leader_that_never_syncs_or_a_failed_fence_begins_a_rebalance() {
 }
 
 #[test]
-fn the_first_generation_of_an_empty_group_waits_a_second_for_further_members() {
+fn the_first_generation_of_an_empty_group_begins_a_second_after_its_last_member_has_joined() {
     let mut scene = Scene::default();
     scene.join("a");
+    scene.now += Duration::from_secs(1);
     scene.join("b");
+    scene.pass(0);
     assert!(scene.answers().is_empty());
     scene.pass(1);
     assert_eq!(scene.answers(), ["a joined 1", "b joined 1"]);
