@@ -160,6 +160,23 @@ fn a_group_at_the_earliest_offset_holds_it_after_decrees_without_operations_have
 }
 
 #[test]
+fn a_group_commits_in_the_expired_records_that_the_options_of_the_nodes_keep() {
+    let mut testnet = Testnet::running(4, &format!("{ORDER} --order-bytes 0"));
+    administer(&testnet, 0, "set retention=1s --yes").ok();
+    let gateway = Gateway::start(&mut testnet, "");
+    let mut wire = gateway.connect();
+    eventually("the second record expires", || {
+        assert_eq!(wire.produce(PLAIN, &["a"]).0, 0);
+        let (_, text) = request(gateway.http, "GET /order/end?details=1", "", b"").unwrap();
+        let ends: serde_json::Value = text.parse().unwrap();
+        (ends["oldest_offset"].as_str()?.parse::<u64>().unwrap() > 2).then_some(())
+    });
+    assert_eq!(wire.fetch(0).error, 0);
+    assert_eq!(commit(&mut wire, "g", &nobody(), 1), 0);
+    assert_eq!(committed(&mut wire).0, 1);
+}
+
+#[test]
 fn the_name_of_another_consumer_fails_before_a_member_joins() {
     let mut testnet = Testnet::running(4, ORDER);
     let client = testnet.client(0);

@@ -1,7 +1,5 @@
 //! OffsetCommit and OffsetFetch.
 
-use std::time::Duration;
-
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
@@ -14,7 +12,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
-use tokio::time::{sleep, timeout_at};
+use tokio::time::timeout_at;
 use twostep_engine::__private::groups::{
     Action, GroupAnswer, GroupRequest, METADATA_BYTES_MAX, Position, read,
 };
@@ -28,8 +26,6 @@ use crate::order::Place;
 
 /// From this version on, the answer has an error for the whole group.
 const GROUP_ERRORS_SINCE: i16 = 2;
-/// Learners serve expired decrees for another second, so a search may find one.
-const SEARCH_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// Returns the response, and its first error.
 pub(super) async fn commit(
@@ -143,16 +139,7 @@ async fn store(
     enter(broker, &asked.group_id).await?;
     let offset = partition.committed_offset;
     let deadline = broker.order.sessions.deadline().into();
-    let mut known = u64::try_from(offset)
-        .ok()
-        .and_then(|it| broker.offsets.known_place(it));
-    loop {
-        let place = match known {
-            Some(place) => Some(place),
-            None => timeout_at(deadline, place_before(broker, offset))
-                .await
-                .map_err(|_| ResponseError::CoordinatorNotAvailable)??,
-        };
+    let is_stored_at = async |place: Option<Place>| {
         let place = place.map(|Place(Decree(decree), index)| producers::Place { decree, index });
         let changed = change(broker, &asked.group_id, |group, now| {
             group.check_commit(&asked.member_id, asked.generation_id_or_member_epoch, now)?;
@@ -163,13 +150,22 @@ async fn store(
             };
             Ok(Action::Commit(place, position))
         });
-        match changed.await? {
-            Changed::Done { .. } => return Ok(()),
-            // Decrees without operations expire, too. So the offset may be kept, although its place is gone.
-            Changed::PlaceIsGone if known.take().is_some() => {}
-            Changed::PlaceIsGone => sleep(SEARCH_AGAIN_AFTER).await,
-        }
+        changed.await.map(|it| matches!(it, Changed::Done { .. }))
+    };
+    let known = u64::try_from(offset)
+        .ok()
+        .and_then(|it| broker.offsets.known_place(it));
+    if known.is_some() && is_stored_at(known).await? {
+        return Ok(());
     }
+    // Decrees without operations expire, too. So the offset may be kept, although its known place is gone.
+    let found = timeout_at(deadline, place_before(broker, offset)).await;
+    let found = found.map_err(|_| ResponseError::CoordinatorNotAvailable)??;
+    if !is_stored_at(found).await? {
+        // The record has expired, although learners still serve it.
+        is_stored_at(None).await?;
+    }
+    Ok(())
 }
 
 /// The group holds the order behind this place. None if the offset is gone, because Kafka stores any offset.
