@@ -1,5 +1,6 @@
 """A chain of the Cosmos SDK, and the kvstore of CometBFT, with their own clients."""
 
+import base64
 import json
 import shutil
 import subprocess
@@ -9,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pages
 from chains import CHAIN, Chain, run
-from support import HERE, Cluster, eventually, free_port, get
+from support import HERE, Cluster, eventually, free_port, get, released
 from test_stored import unpack
 
 MANY_SNAPSHOTS = "--window 16 --checkpoint-every 8 --snapshot-every 32"
@@ -157,6 +158,12 @@ class KvStore(unittest.TestCase):
                     self.assertEqual("access-control-allow-origin" in answer.headers, allowed)
             appended = json.loads(chain.run(f"curl -s -d a=1 {chain.url}/order"))
             self.assertEqual((appended["status"], "use its RPC" in appended["error"]), (501, True))
+
+    def test_a_chain_of_protocol_version_4_orders_an_append_but_does_not_execute_it(self):
+        with Chain(False, program=released("0.4.0")) as chain:
+            chain.begin()
+            appended = json.loads(chain.run(f"curl -s -d a=1 {chain.url}/order"))
+            self.assertIn(b"only through the RPC", base64.b64decode(appended["reply_base64"]))
 
     def test_two_gateways_share_the_blocks_within_the_limits_of_the_genesis(self):
         with Chain(False) as chain:
